@@ -151,11 +151,6 @@ func TestTiers(t *testing.T) {
 			return s.segs.ActiveOf(disks.Flash)*flashEasy/100 <= s.segs.FreeOf(disks.Flash)
 		})
 	}
-	mustEqualAs(t, s.Volume(1), content, noise)
-	mustCheck(t, s)
-	if n := s.Stats().ChecksumErrors; n != 0 {
-		t.Fatalf("%d checksum errors", n)
-	}
 	flash := s.segs.ActiveOf(disks.Flash)
 	until(t, "room on flash", func() bool {
 		if err := s.checkpoint(); err != nil {
@@ -170,6 +165,12 @@ func TestTiers(t *testing.T) {
 	}
 	if on := where(t, v, cold, cold+hot); on[disks.Flash] < hot*9/10 {
 		t.Fatalf("of the hot blocks %d are on flash, %d on capacity", on[disks.Flash], on[disks.Capacity])
+	}
+	// Only now: reading in order makes the old segments warm first, so the youngest would leave the flash meanwhile.
+	mustEqualAs(t, v, content, noise)
+	mustCheck(t, s)
+	if n := s.Stats().ChecksumErrors; n != 0 {
+		t.Fatalf("%d checksum errors", n)
 	}
 	t.Logf("flash: %d of %d segments were free at least; %d bytes demoted", low, flash, s.rooms().tiers.demoted.Load())
 	if low <= 0 {
