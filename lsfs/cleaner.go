@@ -28,15 +28,13 @@ type cleaner struct {
 	mu    sync.Mutex
 	halt  chan struct{}
 	ended bool
-	fails int
-	best  int64 // spare bytes at the last step that freed something
-	seen  int64 // levels.ops when fails was last reset
 
 	// Guarded by turn.
 	choice  []victim // best first
 	choices time.Time
 
 	// Used by the cleaner's goroutine only.
+	stall   stall
 	ops     int64 // operations at the last tick
 	ahead   time.Time
 	dead    int32 // segments that only wait for checkpoints, at the last count
@@ -168,10 +166,8 @@ func (c *cleaner) coming() int32 {
 // cleaned ones. It says whether to go on.
 func (c *cleaner) step() bool {
 	l, coming := c.store.levels(), c.coming()
-	if !l.short() || l.ops != c.seen {
-		// While operations get through, they may use up the space that a checkpoint frees before it is measured here.
-		// The levels may still lack the pages of the last one, so the next checkpoint gives the first measure.
-		c.seen, c.best, c.fails = l.ops, math.MinInt64, 0
+	if !l.short() || l.ops != c.stall.ops {
+		c.stall.begin(l.ops)
 	}
 	if !l.short() {
 		c.full(false)
@@ -182,11 +178,12 @@ func (c *cleaner) step() bool {
 	if coming >= max(l.span/2, 1) {
 		c.store.askCheckpoint() // clean on while it is written
 	}
-	if l.free+coming < l.goal() {
+	if l.free+coming < l.goal() && c.stall.mayClean(coming) {
 		if n, ok := c.victim(l.free < l.reserve+l.span/4); ok && c.store.roomToClean(n) {
 			start := time.Now()
 			c.empty(n, toClean)
 			c.dead++ // an estimate until coming counts again
+			c.stall.cleaned++
 			if l.free > l.reserve+l.span {
 				c.rest(time.Since(start))
 			}
@@ -196,22 +193,17 @@ func (c *cleaner) step() bool {
 	if coming == 0 && !c.store.levels().short() {
 		return false
 	}
-	// There is nothing to clean, or no room for it: only checkpoints can free space now.
+	// Only checkpoints can free space now.
 	if c.store.checkpoint() != nil {
 		return false
 	}
 	c.counted = time.Time{}
 	c.store.wake()
-	if l = c.store.levels(); l.spare > c.best || !l.short() {
-		c.fails = 0
+	if l = c.store.levels(); c.stall.gained(l.spare) || !l.short() {
 		c.full(false)
-		c.best = l.spare
 		return true
 	}
-	if c.fails++; !c.store.reclaimable() {
-		c.fails += roundsPatient - 1
-	}
-	if c.fails >= roundsMax*roundsPatient {
+	if c.stall.hopeless(c.store.reclaimable()) {
 		c.full(true)
 		return false
 	}
@@ -282,11 +274,6 @@ func (c *cleaner) full(full bool) {
 	}
 }
 
-// After roundsMax checkpoints without gain the pool counts as full. A few checkpoints may even lose space, because
-// they write the pages that moved blocks made dirty. While segments are still on their way to be free, roundsPatient
-// times as many checkpoints are allowed.
-const roundsMax, roundsPatient = 8, 8
-
 const (
 	// victimsMax is how many victims one scan of all segments chooses.
 	victimsMax = 16
@@ -336,7 +323,7 @@ func (c *cleaner) choose(need bool, done uint64) {
 		if !seg.Cleanable(done) {
 			continue
 		}
-		used := float64(seg.Used()) / size
+		used := c.moveCost(seg) / size
 		if need && used > usedNeed || !need && used > usedMax {
 			continue
 		}
@@ -347,6 +334,13 @@ func (c *cleaner) choose(need bool, done uint64) {
 		}
 		c.offer(victim{n, score})
 	}
+}
+
+// moveCost is the number of bytes that the live content of a segment takes at its new place. Each commit of pages has a
+// page for its header and one for parity, so moving a segment full of pages frees nothing.
+func (c *cleaner) moveCost(seg *disks.Segment) float64 {
+	together := float64(min(pagesPerCommit, c.segs.Bytes/format.PageSize-2))
+	return float64(seg.Live()) + float64(seg.Pages())*(together+2)/together
 }
 
 // offer adds v to the list if it is among the best victims. The best comes first.

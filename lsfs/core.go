@@ -414,13 +414,17 @@ func (c core) levels() levels {
 		ops: c.stats.ops.Load()}
 }
 
-// roomToClean says whether there is room for the live bytes of a segment, and for the pages that change when these
-// move. The remaining members of groups may take more than their shares. But together with all else that lives there
-// they take not much more than one segment, which is included in cleanSegments.
+// movesLeast is the number of blocks for which the cleaner wants room before it begins a segment.
+const movesLeast = 64
+
+// roomToClean says whether there is room to begin emptying a segment: for its pages, and for the first of its blocks.
+// The mover leaves the other blocks where they are if the room ends before.
 func (c core) roomToClean(n uint32) bool {
 	c.mu.RLock()
-	live, pages := int64(c.segs.At(n).Live()), int64(c.segs.At(n).Pages())
+	live, pages := int64(c.segs.At(n).Live()), pageBytes(int64(c.segs.At(n).Pages())/format.PageSize)
 	c.mu.RUnlock()
-	return live+c.pieceBytes(live)+pageBytes(pages/format.PageSize)+c.unwritten()+cleanSegments*int64(
-		c.segs.Bytes) <= c.unused()
+	if live == 0 {
+		return pages+c.unwritten()+cleanSegments*int64(c.segs.Bytes) <= c.unused()
+	}
+	return c.fitsMoves(movesLeast, int(pages)+int(c.segs.Bytes))
 }

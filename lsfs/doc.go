@@ -61,7 +61,8 @@
 // It changes a level, a doubt or a signal (shortage.go, doubts.go, chore.go), and the room that waits for this looks
 // again.
 //
-//	cleaner.go emptying.go mover.go  choosing segments with garbage; moving all live data out of a segment
+//	cleaner.go stall.go          choosing segments with garbage; deciding that the pool is full
+//	emptying.go mover.go         moving all live data out of a segment
 //	cold.go recompress.go        compressing cold blocks anew, eight at a time
 //	tier.go drain.go             blocks that move between classes of devices, or leave a device
 //	trim.go                      freeing the blocks behind new ends, and of deleted volumes and snapshots

@@ -1,8 +1,8 @@
 package lsfs
 
 import (
-	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"sync"
@@ -11,6 +11,121 @@ import (
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/vol"
 )
+
+// edge is a nearly full pool of 156 small segments. Its blocks are short, so metadata takes much of it.
+type edge struct {
+	*Store
+	t      *testing.T
+	client *client
+	rng    *rand.Rand
+	words  int // of each block, that do not compress
+	used   int // blocks of the volume
+	seq    vol.Seq
+	blocks uint64 // written so far
+
+	flying sync.WaitGroup
+	failed error // of the first write that failed
+}
+
+// newEdge fills a share of a new pool with blocks that compress to about so many bytes.
+func newEdge(t *testing.T, blockBytes int, share float64) *edge {
+	const seed = 1
+	r := newRig(t, seed, 40<<20)
+	r.opts = func(c *Config) { c.ScrubInterval, c.MergeInterval, c.ReadAhead = -1, -1, -1 }
+	r.configure()
+	e := &edge{Store: r.start(), t: t, rng: rand.New(rand.NewPCG(seed, 8)), words: blockBytes / 8}
+	t.Cleanup(func() { mustClose(t, e.Store) })
+	mustCreate(t, e.Store, 1, 256<<10)
+	e.client = newClient(t, e.Store)
+	for ; e.share() < share; e.used += 64 {
+		e.queueWrite(e.used, 64)
+		e.mustCommit()
+	}
+	return e
+}
+
+// share is the part of the usable size that is in use.
+func (e *edge) share() float64 { return float64(e.Room().Live) / float64(e.Room().Usable) }
+
+func (e *edge) queueWrite(at, count int) {
+	data := make([]byte, count*dedup.BlockSize)
+	for i := range count {
+		e.blocks++
+		for k := range e.words {
+			binary.LittleEndian.PutUint64(data[i*dedup.BlockSize+8*k:], e.blocks*uint64(k+1)*0x9e3779b97f4a7c15)
+		}
+	}
+	e.seq++
+	op := e.client.write(1, e.seq, vol.BlockNo(at), data)
+	e.flying.Add(1)
+	op.Done = func(_ *Op, err error) {
+		if e.failed == nil {
+			e.failed = err
+		}
+		e.flying.Done()
+	}
+	e.Append(op)
+}
+
+// queueOverwrites queues so many writes of count blocks, at random places.
+func (e *edge) queueOverwrites(writes, count int) {
+	for range writes {
+		e.queueWrite(e.rng.IntN(e.used-count+1), count)
+	}
+}
+
+func (e *edge) commit() error {
+	e.Kick()
+	e.flying.Wait()
+	return e.failed
+}
+
+func (e *edge) mustCommit() {
+	e.t.Helper()
+	if err := e.commit(); err != nil {
+		e.t.Fatalf("%v, with %d free segments and %+v", err, e.segs.Free(), e.Room())
+	}
+}
+
+// rest writes all changed pages, and frees the segments that this empties.
+func (e *edge) rest() {
+	e.t.Helper()
+	for range tightRounds + 2 {
+		if err := e.checkpoint(); err != nil {
+			e.t.Fatal(err)
+		}
+	}
+}
+
+// takeFree takes free segments out of use, until so many are left.
+func (e *edge) takeFree(left int32) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for e.segs.Free() > left {
+		e.segs.Take(e.segs.LogClass())
+	}
+}
+
+// corner brings about the hardest start for the cleaner: the identities of a segment's blocks are on many pages, all
+// garbage lies between blocks and none between pages, and only so many segments are free.
+func (e *edge) corner(free int32) {
+	for range 30 {
+		e.queueOverwrites(256, 1)
+		e.mustCommit()
+	}
+	cleaner := &e.rooms().cleaner
+	cleaner.turn.Lock()
+	defer cleaner.turn.Unlock()
+	for e.rest(); e.segs.Free() > e.reserve()+e.span(); e.rest() {
+		e.queueOverwrites(16, 32)
+		e.mustCommit()
+	}
+	if err := (core{e.Store}).rewriteMetadata(func(uint32) bool { return true }); err != nil {
+		e.t.Fatal(err)
+	}
+	e.rest()
+	e.takeFree(free)
+}
 
 // TestCheckpointFits: in a pool that is as full as it gets, whose snapshots come and go while all of it is
 // overwritten at random, nearly all pages of metadata change between two checkpoints. Space for
@@ -22,84 +137,69 @@ func TestCheckpointFits(t *testing.T) {
 		rounds = 200
 	}
 	for _, size := range []int{480, 1200} {
-		t.Run(fmt.Sprint(size), func(t *testing.T) { checkpointsFit(t, size/8, rounds) })
+		t.Run(fmt.Sprint(size), func(t *testing.T) { checkpointsFit(t, newEdge(t, size, 0.90), rounds) })
 	}
 }
 
-// checkpointsFit overwrites blocks of so many words that do not compress.
-func checkpointsFit(t *testing.T, words, rounds int) {
-	ctx := context.Background()
-	const seed = 1
-	r := newRig(t, seed, 40<<20)
-	r.opts = func(c *Config) { c.ScrubInterval, c.MergeInterval, c.ReadAhead = -1, -1, -1 }
-	r.configure()
-	s := r.start()
-	mustCreate(t, s, 1, 256<<10)
-	c := newClient(t, s)
-	rng := rand.New(rand.NewPCG(seed, 8))
-	seq, n := vol.Seq(0), uint64(0)
-	var flying sync.WaitGroup
-	write := func(at, count int) {
-		data := make([]byte, count*dedup.BlockSize)
-		for i := range count {
-			n++
-			b := data[i*dedup.BlockSize:]
-			for k := range words {
-				binary.LittleEndian.PutUint64(b[8*k:], n*uint64(k+1)*0x9e3779b97f4a7c15)
-			}
-		}
-		seq++
-		op := c.write(1, seq, vol.BlockNo(at), data)
-		flying.Add(1)
-		op.Done = func(_ *Op, err error) {
-			if err != nil && !t.Failed() {
-				t.Error(err)
-			}
-			flying.Done()
-		}
-		s.Append(op)
-	}
-	wait := func() {
-		s.Kick()
-		flying.Wait()
-		if t.Failed() {
-			t.FailNow()
-		}
-	}
-	used := 0
-	for ; float64(s.Room().Live) < 0.90*float64(s.Room().Usable); used += 64 {
-		write(used, 64)
-		wait()
-	}
-	least := s.segs.Free()
+func checkpointsFit(t *testing.T, e *edge, rounds int) {
+	least := e.segs.Free()
 	deleted := false
 	for i := range rounds {
-		for range 32 {
-			write(rng.IntN(used), 1)
-		}
-		wait()
-		least = min(least, s.segs.Free())
-		if all := s.Snapshots(1); len(all) > 0 && float64(s.Room().Live) >= 0.95*float64(s.Room().Usable) {
-			if err := s.DeleteSnapshot(ctx, all[0].ID()); err != nil {
+		e.queueOverwrites(32, 1)
+		e.mustCommit()
+		least = min(least, e.segs.Free())
+		if all := e.Snapshots(1); len(all) > 0 && e.share() >= 0.95 {
+			if err := e.DeleteSnapshot(t.Context(), all[0].ID()); err != nil {
 				t.Fatal(err)
 			}
 			deleted = true
 		}
 		// overwrites may find no room before the snapshots' has come back
-		if deleted && float64(s.Room().Live) >= 0.98*float64(s.Room().Usable) {
-			if err := s.trimmer.wait(ctx); err != nil {
+		if deleted && e.share() >= 0.98 {
+			if err := e.trimmer.wait(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 			deleted = false
 		}
 		if i%50 == 49 {
-			seq++
-			c.must(&Op{Kind: OpSnapshot, Volume: 1, ID: vol.OpID{Epoch: 1, Seq: seq}, Snapshot: vol.ID(100 + i)})
+			e.seq++
+			e.client.must(&Op{Kind: OpSnapshot, Volume: 1, ID: vol.OpID{Epoch: 1, Seq: e.seq}, Snapshot: vol.ID(100 + i)})
 		}
 	}
 	t.Logf("used %d least free %d, %d checkpoints of %d pages, %d segments cleaned, at the end: free %d reserve %d "+
-		"span %d alive %d", used, least, s.Checkpoints(), s.Stats().CheckpointPages, s.Stats().SegmentsCleaned,
-		s.segs.Free(), s.reserve(), s.span(), s.pg.Pages())
-	mustCheck(t, s)
-	mustClose(t, s)
+		"span %d alive %d", e.used, least, e.Checkpoints(), e.Stats().CheckpointPages, e.Stats().SegmentsCleaned,
+		e.segs.Free(), e.reserve(), e.span(), e.pg.Pages())
+	mustCheck(t, e.Store)
+}
+
+// TestCleanerInReserve: a pool with garbage is not full, even if the cleaner has to begin inside the reserve.
+func TestCleanerInReserve(t *testing.T) {
+	oneClient(t)
+	t.Parallel()
+	for _, free := range []int32{15, 12} {
+		t.Run(fmt.Sprint(free), func(t *testing.T) {
+			e := newEdge(t, 480, 0.95)
+			e.corner(free)
+			for range 5 {
+				e.queueOverwrites(32, 1)
+				e.mustCommit()
+			}
+		})
+	}
+}
+
+// TestCleanerGivesUp: writes fail, and do not wait for ever, when cleaning frees too little.
+func TestCleanerGivesUp(t *testing.T) {
+	oneClient(t)
+	t.Parallel()
+	e := newEdge(t, 1200, 0.95)
+	for range 1000 {
+		e.takeFree(e.reserve())
+		e.queueOverwrites(1, 1)
+		if err := e.commit(); errors.Is(err, ErrNoSpace) {
+			return
+		}
+		e.mustCommit()
+	}
+	t.Fatal("the pool is not full")
 }

@@ -106,8 +106,5 @@ func (c *mover) contents(n uint32) error {
 	if err := c.packing.stageAlone(); err != nil { // too few for a group
 		return err
 	}
-	if err := c.write(); err != nil {
-		return err
-	}
-	return c.log()
+	return c.complete()
 }

@@ -49,6 +49,7 @@ type moverStore interface {
 	entry(b BID, e *format.Entry, f func()) (alive bool, err error)
 	rewritePage(id uint32, at format.Addr) error
 	rewriteDirectory(j int, at format.Addr)
+	fitsMoves(blocks, bytes int) bool
 	moveBlocks(moves []move) error
 	checkpoints() (cuts, done uint64)
 	levels() levels
@@ -81,6 +82,9 @@ func (c *mover) free() {
 // put stages stored bytes, with the moves of all identities that share them. fresh says that data lies in a buffer
 // which the next packed block overwrites: then put copies it.
 func (c *mover) put(moves []move, data []byte, fresh bool) error {
+	if err := c.makeRoom(len(moves)); err != nil {
+		return err
+	}
 	if !c.fits(len(moves), len(data)) {
 		if err := c.write(); err != nil {
 			return err
@@ -98,6 +102,31 @@ func (c *mover) put(moves []move, data []byte, fresh bool) error {
 	}
 	c.filled += len(data)
 	return nil
+}
+
+// makeRoom makes sure that the pool has room to move so many more blocks, and to open a segment for them. If room is
+// short it completes the moves under way, which often change fewer pages than they might. So no block is written whose
+// move is refused afterwards: that would take room and free none.
+func (c *mover) makeRoom(blocks int) error {
+	fits := func() bool { return c.core.fitsMoves(len(c.placed)+len(c.moves)+blocks, int(c.segs.Bytes)) }
+	if fits() {
+		return nil
+	}
+	if err := c.complete(); err != nil {
+		return err
+	}
+	if !fits() {
+		return errNoRoom
+	}
+	return nil
+}
+
+// complete writes and logs all staged moves.
+func (c *mover) complete() error {
+	if err := c.write(); err != nil {
+		return err
+	}
+	return c.log()
 }
 
 // fits says whether the staged write has room for n more bytes of so many blocks. A write is at most as long as the

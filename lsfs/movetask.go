@@ -9,7 +9,11 @@ import (
 // always allowed: it is the last of a segment that is cleaned, or marks a block as damaged. A copy that replaces a
 // block of a lost device takes room for good, so it must leave the room that overwriting needs.
 func (s *Store) roomToMove(moves []move) error {
-	full := s.tight() && (len(moves) != 1 || moves[0].logged() > 0)
+	logged := 0
+	for i := range moves {
+		logged += moves[i].logged()
+	}
+	full := !s.fitsMoves(len(moves), logged) && (len(moves) != 1 || logged > 0)
 	if m := s.segs.DiskOf(moves[0].old.Segment()); m != nil && m.Lost() && moves[0].logged() > 0 {
 		if full = full || s.low(); full {
 			s.members.Stuck(m, "the other devices have no room for the blocks that stood there: add a device")

@@ -114,8 +114,7 @@ func (r *room) span() int32 {
 //
 //	operations    reserve
 //	sheds, trims  roomToShed: deleting makes garbage, and the cleaner needs room to clean that
-//	moves         tight: dirty pages are written before moves make others dirty. Where that does not help, the rest
-//	              of the segment stays for now
+//	moves         fitsMoves: as many blocks move as there is room for, and the rest of the segment stays for now
 //	the cleaner   roomToClean
 //	checkpoints   no limit
 //
@@ -135,9 +134,6 @@ func (r *room) movedPages(live int64) int64 {
 	blocks := int64(float64(live) * float64(r.state.stored.Load()) / float64(max(r.state.segs.Data(), 1)))
 	return min(blocks, r.state.pg.Pages())
 }
-
-// pieceBytes is the room for the pages that the next piece of work makes dirty, if so many live bytes are to move.
-func (r *room) pieceBytes(live int64) int64 { return pageBytes(min(r.movedPages(live), pieceMost)) }
 
 // pageBytes is the space that writing so many pages takes.
 func pageBytes(pages int64) int64 { return pages * format.PageSize * 9 / 8 }
@@ -181,6 +177,12 @@ func (r *room) spent() bool { return r.state.doubts.low.Load() && r.tight() }
 // roomForPages is how many pages operations may make dirty before the next look at the room.
 func (r *room) roomForPages() int64 {
 	return (r.unused() - r.unwritten() - tightSegments*int64(r.state.segs.Bytes)) * 8 / 9 / format.PageSize
+}
+
+// fitsMoves says whether there is room to write so many bytes, and for the pages that change when so many blocks move.
+func (r *room) fitsMoves(blocks, bytes int) bool {
+	return pageBytes(min(int64(blocks), r.state.pg.Pages()))+int64(bytes)+r.unwritten()+
+		tightSegments*int64(r.state.segs.Bytes) <= r.unused()
 }
 
 // reclaimable says whether checkpoints alone can free a segment.
