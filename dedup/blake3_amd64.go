@@ -7,19 +7,23 @@ import (
 	"golang.org/x/sys/cpu"
 )
 
-// A kernel works on chunks of 1 KiB side by side. A block has four of them: alone it fills half of
-// AVX2's lanes and a quarter of AVX-512's, and costs hardly less than two or four blocks.
+// A kernel works on chunks of 1 KiB side by side, one in each lane. A block has four of them. With a vector for each
+// word of the state, AVX2 has lanes for two blocks and AVX-512 for four. For one block, AVX-512 has a vector for each
+// row of the state instead.
 type kernel uint8
 
 const (
 	narrow kernel = iota // block by block, by the library
 	avx2                 // two blocks at once
-	avx512               // four
+	avx512               // one, two or four
 )
 
 // wide is the kernel of this processor. A kernel whose results differ from the library's is not
 // used; an emulated processor may have one.
-var wide = widest()
+var wide kernel
+
+// init runs after rowSchedule is made. The compiler does not see that widest depends on it.
+func init() { wide = widest() }
 
 func widest() kernel {
 	switch {
@@ -41,10 +45,12 @@ func (k kernel) agrees() bool {
 		blocks[i] = data[i*BlockSize:][:BlockSize]
 	}
 	r := NewReducer(Key(data[:]))
-	r.tree.hash4(k, &r.key, &blocks, lanesBlocks)
-	for i := range blocks {
-		if r.Fingerprint(blocks[i]) != r.tree.cvs[i] {
-			return false
+	for n := 1; n <= lanesBlocks; n++ {
+		r.tree.hash4(k, &r.key, &blocks, n)
+		for i := range n {
+			if r.byLibrary(blocks[i]) != r.tree.cvs[i] {
+				return false
+			}
 		}
 	}
 	return true
@@ -81,6 +87,30 @@ func compress16(in *[lanes]*byte, key *[8]uint32, counters *[lanes]uint32, block
 func compress8(in **byte, key *[8]uint32, counters *uint32, blocks int, flags, first, last uint32, out *uint32,
 	scratch *[17][8]uint32)
 
+// compress4 does the same for 4 lanes, and writes their results behind each other. It needs AVX-512F.
+//
+//go:noescape
+func compress4(in **byte, key *[8]uint32, counters *uint32, blocks int, flags, first, last uint32, out *[32]byte)
+
+// rowSchedule tells compress4 which words of the messages it mixes in: for each round, first into the columns, then
+// into the diagonals. A vector picks from the messages of two lanes: the words for the first half of the mixing from
+// one lane and from the other, then those for the second half.
+var rowSchedule = func() (schedule [7][2][16]uint32) {
+	order := [16]uint32{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15}
+	for round := range schedule {
+		for i := range 16 {
+			half, lane, column := i/8, uint32(i/4%2), i%4
+			schedule[round][0][i] = 16*lane + order[2*column+half]
+			schedule[round][1][i] = 16*lane + order[8+2*((column+3)%4)+half] // diagonal 0 crosses row B in column 1
+		}
+		was := order
+		for i, from := range [16]int{2, 6, 3, 10, 7, 0, 4, 13, 1, 11, 12, 5, 9, 14, 15, 8} { // of the specification
+			order[i] = was[from]
+		}
+	}
+	return schedule
+}()
+
 // chunkNumbers are the numbers of the chunks in the lanes, noNumbers those of parents.
 var (
 	chunkNumbers = [lanes]uint32{0, 1, 2, 3, 0, 1, 2, 3, 0, 1, 2, 3, 0, 1, 2, 3}
@@ -96,16 +126,23 @@ type tree4 struct {
 	scratch [17][8]uint32 // of compress8
 }
 
-// compress runs the kernel k on at least the first n lanes.
+// compress runs the kernel k on at least the first n lanes, and leaves the results in cvs.
 func (t *tree4) compress(k kernel, n int, key *[8]uint32, counters *[lanes]uint32, blocks int, flags, first,
 	last uint32) {
-	if k == avx512 && n > 8 { // compress8 is faster if it has enough lanes
-		compress16(&t.in, key, counters, blocks, flags, first, last, &t.out)
+	switch {
+	case k == avx512 && n <= 8:
+		for i := 0; i < n; i += 4 {
+			compress4(&t.in[i], key, &counters[i], blocks, flags, first, last, &t.cvs[i])
+		}
 		return
+	case k == avx512:
+		compress16(&t.in, key, counters, blocks, flags, first, last, &t.out)
+	default:
+		for i := 0; i < n; i += 8 {
+			compress8(&t.in[i], key, &counters[i], blocks, flags, first, last, &t.out[0][i], &t.scratch)
+		}
 	}
-	for i := 0; i < n; i += 8 {
-		compress8(&t.in[i], key, &counters[i], blocks, flags, first, last, &t.out[0][i], &t.scratch)
-	}
+	t.untangle(n)
 }
 
 // untangle writes the results of the first n lanes behind each other.
@@ -133,12 +170,9 @@ func (t *tree4) hash4(k kernel, key *[8]uint32, blocks *[lanesBlocks][]byte, n i
 		t.in[i] = (*byte)(unsafe.Add(b, i%chunks*chunkBytes))
 	}
 	t.compress(k, chunks*n, key, &chunkNumbers, chunkBytes/64, keyedHash, chunkStart, chunkEnd)
-	t.untangle(chunks * n)
 	t.pairs(2 * n)
 	t.compress(k, 2*n, key, &noNumbers, 1, keyedHash|parentNode, 0, 0)
-	t.untangle(2 * n)
 	t.pairs(n)
 	t.compress(k, n, key, &noNumbers, 1, keyedHash|parentNode|rootNode, 0, 0)
-	t.untangle(n)
 	clear(t.in[:]) // keeps none of the caller's data
 }

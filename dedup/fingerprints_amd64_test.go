@@ -1,11 +1,18 @@
 package dedup
 
-import "testing"
+import (
+	"testing"
+
+	"golang.org/x/sys/cpu"
+)
 
 // TestKernels: a kernel whose results differ from the library's is not used.
 func TestKernels(t *testing.T) {
-	if wide == narrow {
+	if !cpu.X86.HasAVX2 {
 		t.Skip("this processor has no wide kernel")
+	}
+	if wide == narrow || cpu.X86.HasAVX512F && wide != avx512 {
+		t.Fatalf("kernel %d is in use: a wider one gives wrong results", wide)
 	}
 	defer func(was [lanes]uint32) { chunkNumbers = was }(chunkNumbers)
 	if !wide.agrees() {

@@ -65,14 +65,20 @@ func NewReducer(k Key) *Reducer {
 }
 
 // Fingerprint is the keyed BLAKE3-256 of block, BlockSize bytes.
-//
-// A reused keyed Hasher costs about as much as the one-shot unkeyed function: both copy the block
-// once and then wait for a kernel that fills four of its eight lanes. A new Hasher per block would
-// first clear 12 KiB and cost twice as much. BenchmarkFingerprint repeats this.
 func (r *Reducer) Fingerprint(block []byte) Fingerprint {
 	if len(block) != BlockSize {
 		panic("dedup: fingerprint of a block that is not 4096 bytes")
 	}
+	if wide == narrow {
+		return r.byLibrary(block)
+	}
+	r.tree.hash4(wide, &r.key, &[lanesBlocks][]byte{block}, 1)
+	return r.tree.cvs[0]
+}
+
+// byLibrary is Fingerprint for processors without a kernel. A new Hasher for each block would first clear 12 KiB, and
+// cost twice as much. BenchmarkFingerprint repeats this.
+func (r *Reducer) byLibrary(block []byte) Fingerprint {
 	var fp Fingerprint
 	r.hash.Reset()
 	r.hash.Write(block) // never fails
@@ -84,8 +90,8 @@ func (r *Reducer) Fingerprint(block []byte) Fingerprint {
 const GroupBlocks = lanesBlocks
 
 // Fingerprints fills fps with the fingerprints of the blocks of data, one to GroupBlocks of
-// BlockSize bytes each; blocks of zeros get the zero value. With AVX2 two blocks, with AVX-512 four
-// cost little more than one (BenchmarkFingerprints).
+// BlockSize bytes each; blocks of zeros get the zero value. Blocks cost less together than one by
+// one (BenchmarkFingerprints).
 func (r *Reducer) Fingerprints(fps *[GroupBlocks]Fingerprint, data []byte) {
 	if len(data)%BlockSize != 0 || len(data) > GroupBlocks*BlockSize {
 		panic("dedup: fingerprints of data that is not one to four blocks")
@@ -100,17 +106,13 @@ func (r *Reducer) Fingerprints(fps *[GroupBlocks]Fingerprint, data []byte) {
 			continue
 		}
 		if wide == narrow {
-			fps[i] = r.Fingerprint(block)
+			fps[i] = r.byLibrary(block)
 			continue
 		}
 		blocks[n], place[n] = block, i
 		n++
 	}
 	if n == 0 {
-		return
-	}
-	if n == 1 {
-		fps[place[0]] = r.Fingerprint(blocks[0])
 		return
 	}
 	r.tree.hash4(wide, &r.key, &blocks, n)
