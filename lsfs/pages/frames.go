@@ -1,6 +1,7 @@
 package pages
 
 import (
+	"cmp"
 	"sync/atomic"
 
 	"github.com/twinsan/twinsan/lsfs/device"
@@ -61,26 +62,21 @@ func (fs *frames) release(f uint32) {
 	fs.spare = append(fs.spare, f)
 }
 
-// alloc finds a frame: a free one, a new one, or that of a clean page that was not used lately. If all frames that it
-// looks at are in use, it goes beyond the bound rather than fail. Admission before each batch keeps that rare
-// (BOUNDED).
+// alloc finds a frame: a free one, a new one, or that of a clean page. If it finds no page that it may evict, it goes
+// beyond the bound rather than fail. Admission before each batch keeps that rare (BOUNDED).
 func (pg *Pager) alloc() uint32 {
 	if len(pg.spare) == 0 && (len(pg.slabs)+1)*slabFrames <= pg.max {
 		pg.addSlab()
 	}
-	total := uint32(len(pg.slabs)) * slabFrames
-	for steps := 0; len(pg.spare) == 0; steps++ {
-		if steps == 4096 {
+	if len(pg.spare) == 0 {
+		id := pg.sweep()
+		if id == 0 {
+			id = pg.sample()
+		}
+		if id != 0 {
+			pg.Evict(id)
+		} else {
 			pg.addSlab()
-			break
-		}
-		pg.hand++
-		if total <= pg.hand {
-			pg.hand = 1
-		}
-		fr := pg.frameOf(pg.hand)
-		if fr.page != 0 && pg.evictable(fr) && !fr.ref.Swap(false) {
-			pg.Evict(fr.page)
 		}
 	}
 	f := pg.spare[len(pg.spare)-1]
@@ -88,8 +84,43 @@ func (pg *Pager) alloc() uint32 {
 	return f
 }
 
+// searchSteps bounds the frames that sweep and sample look at, because all work on pages waits meanwhile.
+const searchSteps = 4096
+
+// sweep moves the hand to a page that may be evicted and was not used since the hand passed it last. If all pages on
+// its way were used, it returns the first that may be evicted; 0: there is none.
+func (pg *Pager) sweep() (id uint32) {
+	total := uint32(len(pg.slabs)) * slabFrames
+	for range searchSteps {
+		if pg.hand++; total <= pg.hand {
+			pg.hand = 1
+		}
+		fr := pg.frameOf(pg.hand)
+		if !pg.evictable(fr) {
+			continue
+		}
+		if !fr.ref.Swap(false) {
+			return fr.page
+		}
+		id = cmp.Or(id, fr.page)
+	}
+	return id
+}
+
+// sample looks all over the frames for a page that may be evicted, and moves the hand there; 0: it finds none. Dirty
+// pages come in long runs, because pages that were read one after the other get frames side by side.
+func (pg *Pager) sample() (id uint32) {
+	total := uint32(len(pg.slabs)) * slabFrames
+	for range searchSteps {
+		if pg.hand = (pg.hand + total/searchSteps + 1) % total; pg.evictable(pg.frameOf(pg.hand)) {
+			return pg.frameOf(pg.hand).page
+		}
+	}
+	return 0
+}
+
 func (pg *Pager) evictable(fr *frame) bool {
-	return fr.guard != pg.round && pg.page(fr.page).flags&(dirty|cut|staged) == 0
+	return fr.page != 0 && fr.guard != pg.round && pg.page(fr.page).flags&(dirty|cut|staged) == 0
 }
 
 // Evict takes a page out of RAM, if it is clean and not held.
