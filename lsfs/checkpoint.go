@@ -391,7 +391,7 @@ func (c *checkpointer) writePages() error {
 			return err
 		}
 		s.mu.Lock()
-		identities := c.pages.PlacePages(base, c.sums, staged)
+		identities := c.pages.PlacePages(base, c.sums)
 		s.segs.AddPages(base.Segment(), int32(n*format.PageSize))
 		s.mu.Unlock()
 		c.sums = c.sums[:0]

@@ -254,25 +254,14 @@ func (c core) mendSuperblocks() (int, error) {
 	return c.supers.Heal()
 }
 
-// rewritePage makes the next checkpoint write a page elsewhere, if the directory still names this place.
-func (c core) rewritePage(id uint32, at format.Addr) error {
-	for {
-		c.mu.Lock()
-		if !c.pg.Alive(id) || c.pg.Entry(id).Addr != at {
-			c.mu.Unlock()
-			return nil
-		}
-		if c.pg.Resident(id) {
-			c.pg.Touch(id)
-			c.mu.Unlock()
-			c.stats.cleaner.pages.Add(1)
-			return nil
-		}
-		c.mu.Unlock()
-		if err := c.pg.Fault(id, false); err != nil {
-			return err
-		}
+// rewritePage makes the next checkpoint write a page elsewhere, if the directory still names this place. stored is what
+// the caller has read there, or nil.
+func (c core) rewritePage(id uint32, at format.Addr, stored []byte) error {
+	live, err := c.pg.Rewrite(id, at, stored)
+	if live {
+		c.stats.cleaner.pages.Add(1)
 	}
+	return err
 }
 
 // rewriteDirectory is rewritePage for a page of the directory, which is in RAM.
@@ -312,7 +301,7 @@ func (c core) rewriteMetadata(in func(segment uint32) bool) error {
 		alive := c.pg.Alive(id)
 		c.mu.RUnlock()
 		if alive && at != 0 && in(at.Segment()) {
-			if err := c.rewritePage(id, at); err != nil && c.Failure() != nil {
+			if err := c.rewritePage(id, at, nil); err != nil && c.Failure() != nil {
 				return err
 			}
 		}

@@ -47,7 +47,7 @@ type mover struct {
 // moverStore is what emptying a segment needs of the store.
 type moverStore interface {
 	entry(b BID, e *format.Entry, f func()) (alive bool, err error)
-	rewritePage(id uint32, at format.Addr) error
+	rewritePage(id uint32, at format.Addr, stored []byte) error
 	rewriteDirectory(j int, at format.Addr)
 	fitsMoves(blocks, bytes int) bool
 	moveBlocks(moves []move) error

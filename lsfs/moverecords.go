@@ -74,7 +74,11 @@ func (c *mover) record(n uint32, payload format.Addr, r format.Record) error {
 	case format.RecordPages:
 		for i := range r.Count() {
 			id, _ := r.PageEntry(i)
-			if err := c.core.rewritePage(id, payload+format.Addr(i*format.PageSize)); err != nil {
+			at := payload + format.Addr(i*format.PageSize)
+			if at.Segment() != n || !c.segs.Valid(at, format.PageSize) {
+				return format.ErrInvalid
+			}
+			if err := c.core.rewritePage(id, at, c.buf[at.Offset():][:format.PageSize]); err != nil {
 				return err
 			}
 		}

@@ -17,7 +17,7 @@ import (
 type Cut struct {
 	pg       *Pager
 	list     []uint32 // pages dirty or dead at the cut
-	parents  []uint32 // parents of each page in list, at the cut
+	tallies  []tally  // of each page in list
 	moved    []parentsOf
 	drops    []uint32
 	end      uint32       // the id after the last one at the cut
@@ -25,6 +25,12 @@ type Cut struct {
 	taken    []uint32     // pages taken and not placed yet
 	released []uint32     // segments that lose a page when the checkpoint is durable
 	left     atomic.Int64 // pages that are not written
+}
+
+// tally has the numbers of a page at the cut that the directory records.
+type tally struct {
+	parents uint32
+	count   uint16
 }
 
 // parentsOf is a page that stays in place, but has another number of parents.
@@ -46,7 +52,7 @@ func (c *Cut) Released() []uint32 { return c.released }
 func (c *Cut) Begin() {
 	pg := c.pg
 	c.list, pg.dirty = pg.dirty, c.list[:0]
-	c.drops, c.moved, c.parents, c.released, c.next = c.drops[:0], c.moved[:0], c.parents[:0], c.released[:0], 0
+	c.drops, c.moved, c.tallies, c.released, c.next = c.drops[:0], c.moved[:0], c.tallies[:0], c.released[:0], 0
 	c.taken = c.taken[:0]
 	for _, id := range pg.moved {
 		p := pg.page(id)
@@ -69,7 +75,7 @@ func (c *Cut) Begin() {
 		}
 		p.flags = p.flags&^dirty | cut
 		live = append(live, id)
-		c.parents = append(c.parents, p.parents)
+		c.tallies = append(c.tallies, tally{p.parents, p.count})
 	}
 	c.list = live
 	c.left.Store(int64(len(live)))
@@ -102,17 +108,18 @@ func (c *Cut) TakePages(buf []byte, limit int) []uint32 {
 	return ids
 }
 
-// PlacePages records that the taken pages were written side by side from base on, with these checksums. buf still
-// holds them. It returns how many of them are pages of identities.
-func (c *Cut) PlacePages(base format.Addr, sums []uint32, buf []byte) (identities int64) {
+// PlacePages records that the taken pages were written side by side from base on, with these checksums. It returns
+// how many of them are pages of identities.
+func (c *Cut) PlacePages(base format.Addr, sums []uint32) (identities int64) {
 	pg := c.pg
 	for i, id := range c.taken {
 		p := pg.page(id)
 		p.flags &^= staged
 		e := format.DirEntry{Addr: base + format.Addr(i*format.PageSize), Sum: sums[i], Kind: p.kind}
-		e.SetParents(c.parents[c.next+i])
+		then := c.tallies[c.next+i]
+		e.SetParents(then.parents)
 		if p.kind == format.EntryPage {
-			e.SetCount(CountOf(p.kind, buf[i*format.PageSize:]))
+			e.SetCount(then.count)
 			identities++
 		}
 		c.setEntry(id, e)

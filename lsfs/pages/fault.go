@@ -76,6 +76,44 @@ func (pg *Pager) Fault(id uint32, hold bool) error {
 	}
 }
 
+// Rewrite makes a page dirty, so that the next checkpoint writes it elsewhere. live is false if the directory names
+// another place than at for it. stored is what the caller has read at that place, or nil: if it is intact, the page is
+// not read again. Rewrite takes the lock itself.
+func (pg *Pager) Rewrite(id uint32, at format.Addr, stored []byte) (live bool, err error) {
+	stands := func() bool { return pg.Alive(id) && pg.entry(id).Addr == at }
+	for {
+		pg.mu.RLock()
+		live, missing, sum := stands(), false, uint32(0)
+		if live {
+			missing, sum = pg.Missing(id), pg.entry(id).Sum
+		}
+		pg.mu.RUnlock()
+		if !live {
+			return false, nil
+		}
+		// CHECKED: no page is used before its checksum agrees with the directory.
+		intact := missing && stored != nil && format.Checksum(stored) == sum
+		if missing && !intact {
+			if err := pg.Fault(id, false); err != nil {
+				return false, err
+			}
+		}
+		pg.mu.Lock()
+		if intact && stands() && pg.Missing(id) {
+			pg.Install(id, stored)
+			pg.frameOf(pg.page(id).frame).ref.Store(false) // nobody has asked for it
+		}
+		done := stands() && pg.Resident(id)
+		if done {
+			pg.Touch(id)
+		}
+		pg.mu.Unlock()
+		if done {
+			return true, nil
+		}
+	}
+}
+
 // manyMax is the number of pages that are read at once: as many as the readers have at the devices, and as many again
 // that wait.
 const manyMax = 32

@@ -73,7 +73,7 @@ func checkpoint(m *memory, c *Cut, change func()) {
 		n += len(c.TakePages(buf[n*format.PageSize:], 3))
 		base, sums := m.append(buf, n)
 		change()
-		c.PlacePages(base, sums, buf)
+		c.PlacePages(base, sums)
 	}
 	c.End()
 	for list := c.TakeDirectory(buf, 4); len(list) > 0; list = c.TakeDirectory(buf, 4) {
@@ -316,5 +316,35 @@ func TestPreload(t *testing.T) {
 	mustEqual(t, "loaded", read(t, pg, tree), want)
 	if m.held != 0 {
 		t.Errorf("%d reads hold a segment", m.held)
+	}
+}
+
+// TestRewrite makes a page dirty that is not in RAM. It is read only if the caller's copy is damaged.
+func TestRewrite(t *testing.T) {
+	for name, damage := range map[string]byte{"intact": 0, "damaged": 1} {
+		t.Run(name, func(t *testing.T) {
+			var mu sync.RWMutex
+			m := &memory{pages: map[format.Addr][]byte{}, next: format.MakeAddr(1, 0)}
+			pg := New(&mu, m, 0)
+			defer pg.Close()
+			var tree Tree
+			pg.SetWord(&tree, 3, 7)
+			checkpoint(m, pg.Cut(), func() {})
+			pg.NextRound()
+			pg.Evict(tree.Top)
+			at := pg.Entry(tree.Top).Addr
+			stored := slices.Clone(m.pages[at])
+			stored[0] ^= damage
+			if live, err := pg.Rewrite(tree.Top, at+format.PageSize, stored); live || err != nil || pg.DirtyPages() != 0 {
+				t.Fatalf("at another place: live %v, %v, %d dirty pages", live, err, pg.DirtyPages())
+			}
+			if live, err := pg.Rewrite(tree.Top, at, stored); !live || err != nil || pg.DirtyPages() != 1 {
+				t.Fatalf("live %v, %v, %d dirty pages", live, err, pg.DirtyPages())
+			}
+			if pg.Reads() != int64(damage) {
+				t.Errorf("%d reads", pg.Reads())
+			}
+			mustEqual(t, "rewritten", read(t, pg, tree), map[uint64]uint64{3: 7})
+		})
 	}
 }
