@@ -9,28 +9,22 @@ import (
 
 // Admit says whether a write would find room, for a caller that must know this before it gives the write a sequence
 // number. It does no I/O. A write that was admitted and is appended at once is not refused for lack of space.
+//
+// An overwritten block whose metadata is not in RAM counts as freeing nothing: it may be short, or shared. So a caller
+// that gets false reads that metadata (Fingerprints does), and asks again.
 func (v *Volume) Admit(start vol.BlockNo, blocks []dedup.Block) bool {
 	s := v.s
 	if s.spent() {
 		return false
 	}
-	var add int64
-	for i := range blocks {
-		if n := len(blocks[i].Data); n > 0 {
-			add += int64(n) + identityCost
-		}
-	}
+	add := takenBy(blocks)
 	over := s.charged() + s.waiting.Load() + add - s.usable.Load()
-	unknown := int64(dedup.BlockSize + identityCost)
 	if full := s.reserved.full.Load(); full > 0 && over+full+int64(len(blocks))*reservedBlock > 0 {
 		if v.Reserved() {
 			over -= s.slack / 2
 		} else {
 			refs := besides(blocks)
 			add, over = add+refs, over+refs+s.kept()
-			if over-add > s.slack/2 {
-				unknown = 0 // others already took this much reserved room by overwriting unknown blocks
-			}
 		}
 	}
 	shared := s.pg.SharedPages() > 0
@@ -47,8 +41,25 @@ func (v *Volume) Admit(start vol.BlockNo, blocks []dedup.Block) bool {
 		return false
 	}
 	// A write that takes no more than it frees is admitted even to a full pool.
-	freed := s.freedWith(v, start, uint32(len(blocks)), unknown)
+	freed := s.freedWith(v, start, uint32(len(blocks)), 0)
 	return add == 0 && edges == 0 || min(over, add)+edges*format.PageSize <= freed
+}
+
+// Grows says whether the new blocks of a write take more room than the overwritten ones free. It counts as Admit does.
+func (v *Volume) Grows(start vol.BlockNo, blocks []dedup.Block) bool {
+	v.s.mu.RLock()
+	defer v.s.mu.RUnlock()
+	return v.s.freedWith(v, start, uint32(len(blocks)), 0) < takenBy(blocks)
+}
+
+// takenBy is the room that the blocks take that are neither zero nor references.
+func takenBy(blocks []dedup.Block) (bytes int64) {
+	for i := range blocks {
+		if n := len(blocks[i].Data); n > 0 {
+			bytes += int64(n) + identityCost
+		}
+	}
+	return bytes
 }
 
 // AdmitUnmap says whether an unmap would find room, as Admit does for a write. An unmap needs room only where map

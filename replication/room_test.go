@@ -63,6 +63,7 @@ func TestFullPeer(t *testing.T) {
 	}
 	a, _ := b.pair(16 << 20)
 	a.write(t, 0, pattern(1, 64<<10))
+	a.write(t, 2<<20, append(pattern(2, 8), make([]byte, blockSize-8)...))
 	pool.full.Store(true)
 	eventually(t, "the owner hears that the pool is full", func() bool {
 		return (*a.peers.Load())[2].room.Load() < 1<<20
@@ -74,6 +75,10 @@ func TestFullPeer(t *testing.T) {
 	if err := a.do(&Request{Op: OpWrite, Off: 0, Len: 64 << 10, Data: pattern(4, 64<<10)}); err != nil ||
 		a.Refusals() != 1 {
 		t.Errorf("an overwrite: %v, %d refusals", err, a.Refusals())
+	}
+	if err := a.do(&Request{Op: OpWrite, Off: 2 << 20, Len: blockSize, Data: pattern(5, blockSize)}); !errors.Is(err,
+		ErrNoSpace) {
+		t.Errorf("a long block in place of a short one: %v", err)
 	}
 }
 
@@ -316,5 +321,52 @@ func TestRoomAfterWait(t *testing.T) {
 	}
 	if err := put(0); err != nil {
 		t.Errorf("a write that takes no more than it frees: %v", err)
+	}
+}
+
+// TestOverwriteUnknownBlocks: a full pool has the metadata of its blocks on disk only. It refuses to replace short
+// blocks by long ones, and its node goes on. It takes writes that free as much as they need.
+func TestOverwriteUnknownBlocks(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	path := filepath.Join(t.TempDir(), "device")
+	if err := lsfs.Format(t.Context(), lsfs.FormatConfig{Devices: []string{path}, Sizes: []int64{32 << 20}}); err != nil {
+		t.Fatal(err)
+	}
+	a := b.startOn(1, path, false)
+	b.create(1<<30, 1)
+	put := func(part uint64, data []byte) error {
+		return a.do(&Request{Op: OpWrite, Off: part * partBytes, Len: partBytes, Data: data})
+	}
+	const shortParts = 16
+	for part := range uint64(shortParts) {
+		data := make([]byte, partBytes)
+		for at := uint64(0); at < partBytes; at += blockSize {
+			copy(data[at:], pattern(part<<32|at, 8))
+		}
+		a.write(t, part*partBytes, data)
+	}
+	end := uint64(shortParts)
+	for put(end, pattern(end, partBytes)) == nil {
+		end++
+	}
+	b.stop(1, a)
+	a = b.startOn(1, path, false)
+	eventually(t, "the node serves again", func() bool { return a.Volume(1) != nil && a.Volume(1).active.Load() })
+	refused := 0
+	for part := range uint64(shortParts) {
+		if err := put(part, pattern(1<<20+part, partBytes)); errors.Is(err, ErrNoSpace) {
+			refused++
+		} else if err != nil {
+			t.Fatal(err)
+		}
+	}
+	if refused < shortParts-1 {
+		t.Errorf("only %d of %d writes were refused", refused, shortParts)
+	}
+	for part := uint64(shortParts); part < end; part++ {
+		if err := put(part, pattern(1<<21+part, partBytes)); err != nil {
+			t.Fatalf("a write that takes no more than it frees: %v", err)
+		}
 	}
 }

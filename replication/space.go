@@ -49,7 +49,7 @@ func (s *space) fits(w *work) bool {
 	if len(w.buf) == 0 && !kept {
 		return true
 	}
-	if !c.Admit(w.op.Start, w.op.Blocks) {
+	if !c.Admit(w.op.Start, w.op.Blocks) && !(s.readOld(c, w) && c.Admit(w.op.Start, w.op.Blocks)) {
 		return false
 	}
 	if reserved(c.Copy) {
@@ -62,22 +62,18 @@ func (s *space) fits(w *work) bool {
 		if p == nil || p.room.Add(-int64(len(w.buf))) >= need {
 			continue
 		}
-		if kept {
+		// The copies are equal, so an overwrite frees as much there as here.
+		if kept || !s.readOld(c, w) || c.Grows(w.op.Start, w.op.Blocks) {
 			return false
-		}
-		// The copies are equal, so an overwrite here is an overwrite there.
-		var have [1]dedup.Fingerprint
-		for i := range w.op.Blocks {
-			if w.op.Blocks[i].Data == nil {
-				continue
-			}
-			if c.Fingerprints(s.ctx, w.op.Start+vol.BlockNo(i), have[:]) != nil ||
-				have[0] == (dedup.Fingerprint{}) {
-				return false
-			}
 		}
 	}
 	return true
+}
+
+// readOld brings the metadata of the blocks that w overwrites into RAM, and returns true if that worked. In a full pool
+// the room for w depends on them.
+func (s *space) readOld(c Copy, w *work) bool {
+	return c.Fingerprints(s.ctx, w.op.Start, make([]dedup.Fingerprint, len(w.op.Blocks))) == nil
 }
 
 // still returns ErrNoSpace if w had to wait for its range and this node's pool has no room for it any more. Each write
