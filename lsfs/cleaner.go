@@ -224,7 +224,10 @@ func (c *cleaner) rest(worked time.Duration) {
 // it when garbage is above the bound, and for a quarter when no operation came since the last tick.
 func (c *cleaner) cleanAhead() {
 	l := c.store.levels()
-	idle := l.ops == c.ops
+	idle, why := l.ops == c.ops, toClean
+	if l.ops-c.ops > coldOps {
+		why = toKeepUp
+	}
 	c.ops = l.ops
 	// With millions of segments a scan takes a while, so it is done less often.
 	if time.Since(c.ahead) < 20*c.took {
@@ -255,7 +258,7 @@ func (c *cleaner) cleanAhead() {
 		if !ok || !c.may() || !c.store.roomToClean(n) {
 			return
 		}
-		c.empty(n, toClean)
+		c.empty(n, why)
 		c.dead++
 		if over && c.store.Room().Garbage < aim {
 			break

@@ -28,7 +28,8 @@ func (c *mover) empty(n uint32, why purpose) {
 		capacity := why == toDemote || c.segs.ActiveOf(disks.Flash) > 0 && c.segs.ClassOf(n) == disks.Capacity
 		c.segs.Hold(at)
 		c.to = c.streamFor(seg.Stream(), capacity, why)
-		c.squeeze = c.packing.eager || !low && (why == toPack || seg.Stream() >= streamCold || capacity)
+		c.squeeze = c.packing.eager ||
+			!low && why != toKeepUp && (why == toPack || seg.Stream() >= streamCold || capacity)
 	})
 	if !sealed {
 		return

@@ -62,6 +62,7 @@ type purpose uint8
 
 const (
 	toClean  purpose = iota // for the room
+	toKeepUp                // for the room, while hosts need the processors: blocks keep their form
 	toPack                  // to compress its blocks anew, whatever stream they come from
 	toDemote                // to move its blocks to capacity
 )
@@ -224,6 +225,8 @@ func (c *mover) streamFor(from uint8, capacity bool, why purpose) *outlet {
 		return &c.out[streamPacked-streamCold]
 	case from < streamCold || from == streamCapacity || c.segs.Count() < smallPool:
 		return &c.out[0]
+	case why == toKeepUp && from < streamPacked:
+		return &c.out[streamPacked-1-streamCold] // they are packed when they have become cold
 	}
 	return &c.out[min(int(from)-streamCold+1, coldStreams-1)]
 }

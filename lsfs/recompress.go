@@ -10,7 +10,7 @@ import (
 // recompressor compresses cold blocks anew: blocks that survived one cleaning and meet another, and blocks that go to
 // devices of class capacity. It takes more time than the compression of writes. Blocks that follow each other become a
 // group (dedup.ZstdGroup) if that saves space. Otherwise, and where there are too few for a group, each block gets its
-// best form by itself. While room is short the mover stores blocks as they are.
+// best form by itself. While room is short or hosts are busy, the mover stores blocks as they are.
 //
 // A group whose members are all alive moves unchanged. If some have died, a part of the group is garbage wherever it
 // goes: so the group is taken apart and the living members are packed again, even while room is short. A member by

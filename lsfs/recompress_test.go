@@ -8,6 +8,8 @@ import (
 	"math/rand/v2"
 	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
@@ -97,6 +99,36 @@ func TestRecompressWaits(t *testing.T) {
 		cleanAll(t, s)
 	}
 	mustClose(t, s)
+}
+
+// TestRecompressGivesWay: while hosts are busy the cleaner moves blocks as they are, however often, and leaves them to
+// be packed when they have become cold.
+func TestRecompressGivesWay(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const blocks = 4000
+		r := newRig(t, 1, 48<<20)
+		r.cfg.ScrubInterval, r.cfg.ColdAfter, r.cfg.GarbageMax = -1, -1, 5
+		s := r.start()
+		defer mustClose(t, s)
+		mustCreate(t, s, 1, blocks)
+		c, seq, rng := newClient(t, s), vol.Seq(0), testRand(1)
+		fill(c, 1, &seq, blocks, prose)
+		for i := range uint64(blocks) {
+			seq++
+			c.must(c.write(1, seq, vol.BlockNo(rng.IntN(blocks)), prose(blocks+i)))
+			time.Sleep(cleanTick / (2 * coldOps))
+		}
+		streams := map[uint8]int{}
+		for _, seg := range s.segs.Scan() {
+			if seg.Live() > 0 {
+				streams[seg.Stream()]++
+			}
+		}
+		if n := s.Stats().Recompressed; n > 0 || streams[streamPacked] > 0 || streams[streamPacked-1] == 0 {
+			t.Errorf("%d blocks were compressed anew; segments by stream: %v", n, streams)
+		}
+	})
 }
 
 // TestRecompress: blocks that are moved a second time are stored with zstd where that wins, and read
