@@ -3,243 +3,230 @@ package main
 import (
 	"context"
 	"encoding/binary"
+	"encoding/gob"
 	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
+	"log/slog"
 	"net"
-	"strings"
+	"os"
+	"slices"
 	"sync"
-	"time"
 
 	"github.com/twinsan/twinsan/dedup"
-	"github.com/twinsan/twinsan/lsfs/device"
+	"github.com/twinsan/twinsan/server/iscsi"
+	"github.com/twinsan/twinsan/server/scsi"
+	"github.com/twinsan/twinsan/server/scsi/memlu"
 )
 
-// The bare mirror is the least that stores two copies: a host sends blocks, an owner passes them on to a replica, and
-// both write what has come in one durable write after the other. The host gets its answer when both have. There is no
-// metadata, no iSCSI and no encryption, so its rates bound those of any target that mirrors on this machine.
+// The bare mirror is an iSCSI target that does the least for a write that twinsan's promises need. An owner takes the
+// fingerprint and checksum of each block, tries to compress it, and sends it to a replica over TLS. Both append it to
+// their disks durably, and then the host gets its answer. There are no maps, no references, no cleaner and no leases,
+// and nothing can be read back. So its rates show what this machine leaves for a target that mirrors.
 
-const (
-	bareHeader  = 64 // what comes with a block
-	bareMessage = bareHeader + device.Align
-	bareInput   = 512 << 10
-)
+const bareName = "iqn.2026-11.io.twinsan:bare"
 
-// bareDepths are the numbers of writes in flight that bareTable measures.
-var bareDepths = []int{1, 32, 128}
+// bareMirror is a running one.
+type bareMirror struct {
+	URL  string
+	PIDs string
 
-// bareTable measures the bare mirror on two files, with and without the reduction of each block.
-func bareTable(ctx context.Context, disks []string, length time.Duration) (string, error) {
-	var t strings.Builder
-	t.WriteString("\n| bare mirror, 4K writes in flight | IOPS | with fingerprints and compression |\n|--:|--:|--:|\n")
-	for _, depth := range bareDepths {
-		fmt.Fprintf(&t, "| %d |", depth)
-		for _, role := range []string{bareOwner, reducingOwner} {
-			rate, err := bareRate(ctx, role, disks, depth, length)
-			if err != nil {
-				return "", err
-			}
-			fmt.Fprintf(&t, " %.0f |", rate)
-		}
-		t.WriteString("\n")
-	}
-	return t.String(), nil
+	owner *part
 }
 
-// bareRate is the host: it sends a block for each one that is stored.
-func bareRate(ctx context.Context, role string, disks []string, depth int, length time.Duration) (float64, error) {
-	c, wait, err := startPart(ctx, role, disks...)
-	if err != nil {
-		return 0, err
-	}
-	blocks := make([]byte, depth*bareMessage)
-	for i := range blocks {
-		blocks[i] = byte(rand.Uint32())
-	}
-	answers := make([]byte, 8*depth)
-	stored, began := uint64(0), time.Now()
-	_, err = c.Write(blocks)
-	for err == nil && time.Since(began) < length {
-		was := stored
-		if stored, err = newestCount(c, answers); err == nil {
-			_, err = c.Write(blocks[:(stored-was)*bareMessage])
-		}
-	}
-	rate := float64(stored) / time.Since(began).Seconds()
-	return rate, errors.Join(err, c.Close(), wait())
-}
-
-// newestCount reads what has come of a stream of growing counts, and returns the last one.
-func newestCount(c net.Conn, buf []byte) (uint64, error) {
-	n, err := io.ReadAtLeast(c, buf, 8)
-	if err == nil && n%8 != 0 {
-		_, err = io.ReadFull(c, buf[n:(n+7)&^7])
-		n = (n + 7) &^ 7
-	}
-	if err != nil {
-		return 0, err
-	}
-	return binary.LittleEndian.Uint64(buf[n-8:]), nil
-}
-
-func sendCount(c net.Conn, n uint64) error {
-	_, err := c.Write(binary.LittleEndian.AppendUint64(nil, n))
-	return err
-}
-
-// bareCopy writes all waiting blocks with one durable write, again and again.
-type bareCopy struct {
-	disk   *device.Metered
-	stored func(blocks uint64) error // gets the number of all that are durable
-
-	mu      sync.Mutex
-	wake    sync.Cond
-	waiting []byte
-	closed  bool
-}
-
-func newBareCopy(path string, stored func(uint64) error) (*bareCopy, error) {
-	d, err := device.Open(path, device.Options{})
+// startBare starts the bare mirror on two disks.
+func startBare(ctx context.Context, disks ...string) (*bareMirror, error) {
+	owner, err := startPart(ctx, bareOwner, disks...)
 	if err != nil {
 		return nil, err
 	}
-	s := &bareCopy{disk: device.Meter(d), stored: stored}
-	s.wake.L = &s.mu
-	return s, nil
-}
-
-func (s *bareCopy) run() error {
-	buf := device.AlignedBuffer(bareInput)
-	defer device.FreeAligned(buf)
-	blocks, at := uint64(0), int64(0)
-	for {
-		s.mu.Lock()
-		for len(s.waiting) == 0 && !s.closed {
-			s.wake.Wait()
-		}
-		n := copy(buf, s.waiting)
-		s.waiting = append(s.waiting[:0], s.waiting[n:]...)
-		s.mu.Unlock()
-		if n == 0 {
-			return s.disk.Close()
-		}
-		if s.disk.Size() < at+int64(n) {
-			at = 0
-		}
-		err := s.disk.WriteThrough(buf[:n], at)
-		at += int64(n)
-		blocks += uint64(n / device.Align)
-		if err == nil {
-			err = s.stored(blocks)
-		}
-		if err != nil {
-			return errors.Join(err, s.disk.Close())
-		}
+	m := &bareMirror{owner: owner}
+	if err := gob.NewDecoder(owner).Decode(m); err != nil {
+		return nil, errors.Join(fmt.Errorf("the bare mirror did not start: %w", err), owner.end())
 	}
+	return m, nil
 }
 
-// add queues the blocks of whole messages.
-func (s *bareCopy) add(messages []byte) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for m := messages; len(m) > 0; m = m[bareMessage:] {
-		s.waiting = append(s.waiting, m[bareHeader:bareMessage]...)
-	}
-	s.wake.Signal()
-}
-
-func (s *bareCopy) close() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.closed = true
-	s.wake.Signal()
-}
-
-// messages calls f with all whole messages that have come, until the other side closes the connection.
-func messages(c net.Conn, f func([]byte) error) error {
-	buf, have := make([]byte, bareInput), 0
-	for {
-		n, err := c.Read(buf[have:])
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
-		have += n
-		whole := have / bareMessage * bareMessage
-		if err == nil && whole > 0 {
-			err = f(buf[:whole])
-		}
-		if err != nil {
-			return err
-		}
-		have = copy(buf, buf[whole:have])
-	}
-}
-
-// playReplica stores what comes from the owner and tells it how much that is.
-func playReplica(owner net.Conn, disk string) error {
-	s, err := newBareCopy(disk, func(n uint64) error {
-		_ = sendCount(owner, n) // it fails when the owner has left
-		return nil
-	})
+// playOwner serves hosts until the connection to its parent ends.
+func playOwner(parent net.Conn, disks []string) (err error) {
+	replica, err := startPart(context.Background(), bareReplica, disks[1])
 	if err != nil {
 		return err
 	}
-	ended := make(chan error, 1)
-	go func() { ended <- s.run() }()
-	err = messages(owner, func(m []byte) error { s.add(m); return nil })
-	s.close()
-	return errors.Join(err, <-ended)
-}
-
-// playOwner passes blocks on, stores them too, and tells the host how many both have.
-func playOwner(host net.Conn, disks []string, reduces bool) error {
-	replica, wait, err := startPart(context.Background(), bareReplica, disks[1])
+	defer func() { err = errors.Join(err, replica.end()) }()
+	v := &bareVolume{LU: memlu.New(1 << 40)}
+	v.reducers.New = func() any { return &bareReducer{Reducer: dedup.NewReducer(dedup.Key{})} }
+	if v.link, err = openLink(replica); err != nil {
+		return err
+	}
+	if v.local, err = newBareCopy(disks[0], func(n uint64) { v.stored(0, n) }); err != nil {
+		return err
+	}
+	target, err := v.export()
 	if err != nil {
 		return err
 	}
-	var mu sync.Mutex
-	var has [2]uint64
-	told := uint64(0)
-	stored := func(copy int, n uint64) error {
-		mu.Lock()
-		defer mu.Unlock()
-		has[copy] = n
-		both := min(has[0], has[1])
-		if both == told {
-			return nil
-		}
-		told = both
-		return sendCount(host, both)
-	}
-	s, err := newBareCopy(disks[0], func(n uint64) error { return stored(0, n) })
-	if err != nil {
-		return errors.Join(err, replica.Close(), wait())
-	}
-	go s.run()
+	defer target.Close()
+	ended := make(chan error, 3)
+	go func() { ended <- v.local.run() }()
 	go func() {
-		buf := make([]byte, 4096)
-		for {
-			n, err := newestCount(replica, buf)
-			if err != nil || stored(1, n) != nil {
-				return // the host has left
-			}
-		}
+		ended <- v.link.receive(8, func(p []byte) { v.stored(1, binary.LittleEndian.Uint64(p[len(p)-8:])) }, func() {})
 	}()
-	r, encoded := dedup.NewReducer(dedup.Key{}), make([]byte, 0, dedup.EncodeRoom)
-	err = messages(host, func(m []byte) error {
-		for at := bareHeader; reduces && at < len(m); at += bareMessage {
-			block := m[at : at+device.Align]
-			_ = r.Fingerprint(block)
-			_, stored := r.Encode(encoded, block, true)
-			_ = dedup.Sum(stored)
+	go func() {
+		err := gob.NewEncoder(parent).Encode(bareMirror{URL: fmt.Sprintf("iscsi://%s/%s/0", target.Addrs()[0], bareName),
+			PIDs: fmt.Sprintf("%d,%d", os.Getpid(), replica.pid)})
+		if err == nil {
+			_, err = io.Copy(io.Discard, parent)
 		}
-		s.add(m)
-		_, err := replica.Write(m)
-		return err
-	})
-	// The host does not wait for the rest.
-	_ = replica.Close()
-	_ = wait()
-	return err
+		ended <- err
+	}()
+	return <-ended
 }
+
+// playReplica stores what comes from the owner, and tells it how many blocks are durable.
+func playReplica(owner net.Conn, disk string) error {
+	l, err := acceptLink(owner)
+	if err != nil {
+		return err
+	}
+	c, err := newBareCopy(disk, func(n uint64) {
+		_ = l.send(binary.LittleEndian.AppendUint64(nil, n)) // it fails when the owner has left
+	})
+	if err != nil {
+		return err
+	}
+	ended := make(chan error, 2)
+	go func() { ended <- c.run() }()
+	go func() {
+		ended <- l.receive(dedup.BlockSize, func(blocks []byte) {
+			_ = dedup.Sum(blocks)
+			c.add(blocks)
+		}, c.kick)
+	}()
+	return <-ended
+}
+
+// bareVolume is the owner's volume. The volume in memory answers all requests but writes.
+type bareVolume struct {
+	*memlu.LU
+	local    *bareCopy
+	link     *bareLink
+	answer   func() // sends the responses of completed requests
+	reducers sync.Pool
+
+	mu      sync.Mutex
+	unsent  []byte
+	spare   []byte // the other buffer of the pair
+	sending bool
+	blocks  uint64 // of all writes so far
+	durable [2]uint64
+	writes  []bareWrite // under way, in order
+}
+
+type bareWrite struct {
+	request *scsi.Request
+	end     uint64 // it is durable when so many blocks are
+}
+
+type bareReducer struct {
+	*dedup.Reducer
+	fingerprints [dedup.GroupBlocks]dedup.Fingerprint
+	encoded      [dedup.EncodeRoom]byte
+}
+
+// export makes the volume LUN 0 of a target on loopback that admits every host.
+func (v *bareVolume) export() (*iscsi.Target, error) {
+	quiet := slog.New(slog.DiscardHandler)
+	server := scsi.New(scsi.Config{Backend: v, NodePort: 1, PortGroup: 1, TargetName: bareName, Logger: quiet})
+	t, err := iscsi.New(iscsi.Config{TargetName: bareName, PortGroup: 1, Listen: []string{"127.0.0.1:0"},
+		Device: server, Directory: anyHost{}})
+	if err != nil {
+		return nil, err
+	}
+	v.answer = t.Send
+	server.SetHooks(scsi.Hooks{Send: t.Send, AbortWaiting: t.AbortWaiting, DropSessions: t.DropSessions})
+	server.SetAccess(0, scsi.Visibility{Any: true})
+	err = server.SetLU(scsi.LUConfig{VolumeUUID: [16]byte{1}, Name: "bare", Serial: "bare000001",
+		NAA: []byte{0x30, 1, 2, 3, 4, 5, 6, 7}, Volume: v})
+	if err != nil {
+		return nil, err
+	}
+	return t, t.Start(context.Background())
+}
+
+// Submit implements scsi.Volume. Rows write whole blocks only.
+func (v *bareVolume) Submit(r *scsi.Request) {
+	if r.Op != scsi.OpWrite {
+		v.LU.Submit(r)
+		return
+	}
+	reducer := v.reducers.Get().(*bareReducer)
+	reducer.reduce(r.Data)
+	v.reducers.Put(reducer)
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.unsent = append(v.unsent, r.Data...)
+	v.local.add(r.Data)
+	v.blocks += uint64(len(r.Data) / dedup.BlockSize)
+	v.writes = append(v.writes, bareWrite{r, v.blocks})
+}
+
+// reduce does a node's work on data that does not compress, and drops the results.
+func (r *bareReducer) reduce(data []byte) {
+	var trial dedup.Trial
+	for group := range slices.Chunk(data, dedup.GroupBlocks*dedup.BlockSize) {
+		r.Fingerprints(&r.fingerprints, group)
+		for block := range slices.Chunk(group, dedup.BlockSize) {
+			if trial.Due() {
+				encoding, _ := r.Encode(r.encoded[:0], block, true)
+				trial.Tried(encoding)
+			}
+			_ = dedup.Sum(block)
+		}
+	}
+}
+
+// Kick implements scsi.Backend. One goroutine at a time sends, and it sends what others add meanwhile.
+func (v *bareVolume) Kick() {
+	v.local.kick()
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if v.sending {
+		return
+	}
+	for v.sending = true; len(v.unsent) > 0; {
+		out := v.unsent
+		v.unsent = v.spare[:0]
+		v.mu.Unlock()
+		_ = v.link.send(out) // the link's reader meets the error too
+		v.mu.Lock()
+		v.spare = out
+	}
+	v.sending = false
+}
+
+// stored completes the writes that both copies have, now that one of them has so many blocks.
+func (v *bareVolume) stored(copy int, blocks uint64) {
+	v.mu.Lock()
+	v.durable[copy] = blocks
+	n := 0
+	for n < len(v.writes) && v.writes[n].end <= min(v.durable[0], v.durable[1]) {
+		n++
+	}
+	done := v.writes[:n:n]
+	v.writes = v.writes[n:]
+	v.mu.Unlock()
+	for _, w := range done {
+		w.request.Err = nil
+		w.request.Done(w.request)
+	}
+	v.answer()
+}
+
+// anyHost is a directory that admits every initiator.
+type anyHost struct{}
+
+func (anyHost) Access(string) (iscsi.Access, bool)    { return iscsi.Access{}, true }
+func (anyHost) Discovery(string) (iscsi.Access, bool) { return iscsi.Access{}, true }
+func (anyHost) Portals(string) []iscsi.Portal         { return nil }
+func (anyHost) Redirect(string) (string, bool)        { return "", false }

@@ -14,10 +14,12 @@ const (
 	fullFiles   = "full"
 )
 
-// disks makes the disks of these nodes, if -device asks for others than sparse files.
-func (b *bench) disks(nodes ...string) (paths []string, err error) {
-	size := max(8*b.sizeMiB, 8192) << 20
-	for _, name := range nodes {
+// deviceBytes is the size of a node's disk in most rows.
+func (b *bench) deviceBytes() int64 { return max(8*b.sizeMiB, 8192) << 20 }
+
+// disks makes disks of these names, if -device asks for others than sparse files.
+func (b *bench) disks(size int64, names ...string) (paths []string, err error) {
+	for _, name := range names {
 		path := ""
 		if b.device == fullFiles {
 			path, err = b.fullFile(name, size)

@@ -118,10 +118,5 @@ func (b *bench) large(ctx context.Context, p place, write bool, args []string) (
 	if err != nil {
 		return nil, err
 	}
-	var pids []string
-	for _, n := range p.cluster.Nodes {
-		pids = append(pids, fmt.Sprint(n.PID))
-	}
-	return lab.RunLoad(ctx, b.iscsiload, append(args, "--pid", strings.Join(pids, ","),
-		p.cluster.URL(v.Owner, v.LUN))...)
+	return lab.RunLoad(ctx, b.iscsiload, append(args, "--pid", nodePIDs(p.cluster), p.cluster.URL(v.Owner, v.LUN))...)
 }

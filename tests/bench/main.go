@@ -16,6 +16,10 @@
 //	go run ./tests/bench -rows hosts        what hosts notice of them
 //	go run ./tests/bench -rows absence      how soon a node that was away is in sync again
 //	go run ./tests/bench -rows policy       the policies of volumes beside each other
+//	go run ./tests/bench -rows sizes        random writes over 1 to 64 GiB
+//	go run ./tests/bench -rows parts        what disk and loopback take by themselves
+//	go run ./tests/bench -bare              writes beside a target that only mirrors
+//	go run ./tests/bench -before PROGRAM    all rows beside another build of twinsan
 //	go run ./tests/bench -profile           CPU profiles of the owner for each row
 //
 // The raw numbers of every measurement are saved next to the table.
@@ -27,8 +31,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"io"
-	"net/http"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -37,7 +39,9 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/twinsan/twinsan/server/config"
 	"github.com/twinsan/twinsan/tests/lab"
+	"github.com/twinsan/twinsan/vol"
 )
 
 type bench struct {
@@ -56,18 +60,26 @@ type bench struct {
 	profile bool
 	tree    string
 
-	iscsiload string
-	cluster   *lab.Cluster
-	volume    *lab.Volume
-	peer      *lab.Peer
-	noPeerWhy string
-	results   []cellResult
-	loops     []*os.File
-	files     []string // disks to remove at the end
+	withBare     bool
+	beforeBinary string
+	largeGiB     int64
+	metadataRAM  vol.Size
+
+	iscsiload    string
+	cluster      *lab.Cluster
+	volume       *lab.Volume
+	before       *lab.Cluster // of beforeBinary
+	beforeVolume *lab.Volume
+	bare         *bareMirror
+	peer         *lab.Peer
+	noPeerWhy    string
+	results      []cellResult
+	loops        []*os.File
+	files        []string // disks to remove at the end
 }
 
 func main() {
-	b := &bench{}
+	b := &bench{metadataRAM: config.Default().Store.MetadataRAM}
 	flag.StringVar(&b.root, "root", ".", "root of the source tree")
 	flag.StringVar(&b.binary, "binary", "bin/twinsan", "twinsan to measure: a release build")
 	flag.StringVar(&b.dir, "dir", "bin/bench", "directory of all devices, on the disk to measure")
@@ -83,10 +95,14 @@ func main() {
 	flag.BoolVar(&b.noOurs, "peer-only", false, "leave twinsan out")
 	flag.BoolVar(&b.profile, "profile", false, "save a CPU profile of the owner in the first round of each row")
 	flag.StringVar(&b.tree, "tree", "/usr/bin", "directory with files for the rows \"transfers\"")
-	part := flag.String("part", "", "what this process does for the rows \"parts\", which start it")
+	flag.BoolVar(&b.withBare, "bare", false, "measure writes on the bare mirror too, which has no metadata")
+	flag.StringVar(&b.beforeBinary, "before", "", "another build of twinsan, to measure in turn with -binary")
+	flag.Int64Var(&b.largeGiB, "large-gib", 64, "size of the volume, with -rows sizes")
+	flag.Var(&b.metadataRAM, "metadata-ram", "RAM of each node for metadata, with -rows sizes")
+	role := flag.String("part", "", "what this process does for the bench that has started it")
 	flag.Parse()
-	if *part != "" {
-		if err := playPart(*part, flag.Args()); err != nil {
+	if *role != "" {
+		if err := playPart(*role, flag.Args()); err != nil {
 			fmt.Fprintln(os.Stderr, "bench:", err)
 			os.Exit(1)
 		}
@@ -101,9 +117,10 @@ func main() {
 }
 
 func (b *bench) run(ctx context.Context) (err error) {
-	if flag.NArg() > 0 || b.rounds < 1 || b.runtime < time.Second || b.sizeMiB < 256 ||
+	if flag.NArg() > 0 || b.rounds < 1 || b.runtime < time.Second || b.sizeMiB < 256 || b.largeGiB < 4 ||
 		!slices.Contains([]string{"", fullFiles, loopDevices}, b.device) {
-		return errors.New("usage: bench [flags]; rounds >= 1, runtime >= 1s, size-mib >= 256, device full or loop")
+		return errors.New("usage: bench [flags]; rounds >= 1, runtime >= 1s, size-mib >= 256, large-gib >= 4, " +
+			"device full or loop")
 	}
 	if b.dir, err = filepath.Abs(b.dir); err != nil {
 		return err
@@ -120,7 +137,7 @@ func (b *bench) run(ctx context.Context) (err error) {
 	m := describeMachine(b.dir)
 	m.Device = b.device
 	defer func() { err = errors.Join(err, b.tearDown()) }()
-	if b.rows != linkRows && b.rows != partRows { // the first have a cluster of their own, the others need none
+	if !slices.Contains([]string{linkRows, partRows, sizeRows}, b.rows) { // these have a cluster of their own, or none
 		if err := b.setUp(ctx, m); err != nil {
 			return err
 		}
@@ -137,64 +154,11 @@ func (b *bench) run(ctx context.Context) (err error) {
 	if len(b.results) > 0 {
 		text = b.report(m)
 	}
-	if b.rows == "" || strings.Contains("costs", b.rows) {
-		table, err := b.costTable(ctx)
-		if err != nil {
-			return err
+	for _, t := range b.tables() {
+		if !t.wanted {
+			continue
 		}
-		text += table
-	}
-	if !b.noOurs && (b.rows == "" || strings.Contains("mirror", b.rows)) {
-		table, err := b.mirrorTable(ctx)
-		if err != nil {
-			return err
-		}
-		text += table
-	}
-	if !b.noOurs && (b.rows == "" || strings.Contains("large", b.rows)) {
-		table, err := b.largeTable(ctx)
-		if err != nil {
-			return err
-		}
-		text += table
-	}
-	if !b.noOurs && (b.rows == "" || strings.Contains("ha", b.rows)) {
-		table, err := b.haTable(ctx)
-		if err != nil {
-			return err
-		}
-		text += table
-	}
-	if !b.noOurs && (b.rows == "" || strings.Contains(linkRows, b.rows)) {
-		table, err := b.linkTable(ctx)
-		if err != nil {
-			return err
-		}
-		text += table
-	}
-	if !b.noOurs && (b.rows == transferRows || b.rows == hostRows) {
-		table, err := b.transferTable(ctx)
-		if err != nil {
-			return err
-		}
-		text += table
-	}
-	if !b.noOurs && (b.rows == "" || strings.Contains("policy", b.rows)) {
-		table, err := b.policyTable(ctx)
-		if err != nil {
-			return err
-		}
-		text += table
-	}
-	if b.rows == partRows {
-		table, err := b.partTable(ctx)
-		if err != nil {
-			return err
-		}
-		text += table
-	}
-	if b.rows == absenceRows {
-		table, err := b.absenceTable(ctx)
+		table, err := t.measure(ctx)
 		if err != nil {
 			return err
 		}
@@ -205,6 +169,29 @@ func (b *bench) run(ctx context.Context) (err error) {
 	}
 	fmt.Print(text)
 	return errors.Join(os.WriteFile(b.out+".md", []byte(text), 0o644), b.saveRaw(m))
+}
+
+// table is a table behind that of the rows.
+type table struct {
+	wanted  bool
+	measure func(context.Context) (string, error)
+}
+
+// tables lists them. The usual ones are measured if their name contains -rows, the others only if it is -rows.
+func (b *bench) tables() []table {
+	usual := func(name string) bool { return !b.noOurs && strings.Contains(name, b.rows) }
+	return []table{
+		{strings.Contains("costs", b.rows), b.costTable},
+		{usual("mirror"), b.mirrorTable},
+		{usual("large"), b.largeTable},
+		{usual("ha"), b.haTable},
+		{usual(linkRows), b.linkTable},
+		{!b.noOurs && (b.rows == transferRows || b.rows == hostRows), b.transferTable},
+		{usual("policy"), b.policyTable},
+		{b.rows == partRows, b.partTable},
+		{b.rows == absenceRows, b.absenceTable},
+		{b.rows == sizeRows, b.sizeTable},
+	}
 }
 
 func (b *bench) saveRaw(m *machine) error {
@@ -219,240 +206,6 @@ func (b *bench) saveRaw(m *machine) error {
 	return os.WriteFile(b.out+".json", append(text, '\n'), 0o644)
 }
 
-const volumeName = "bench"
-
-// Ports below those that clusters look for.
-const (
-	peerPort    = 14260
-	profilePort = 14900
-)
-
-func (b *bench) setUp(ctx context.Context, m *machine) error {
-	if !b.noOurs {
-		b.say("starting two nodes and a witness")
-		o := lab.Options{
-			Binary: b.binary, Dir: filepath.Join(b.dir, "demo"), DeviceSize: fmt.Sprintf("%dM", max(8*b.sizeMiB, 8192)),
-			Volumes: []string{fmt.Sprintf("%s:%dM", volumeName, 2*b.sizeMiB)},
-		}
-		if b.profile {
-			o.DebugPort = profilePort
-		}
-		// A run that was killed leaves its nodes.
-		if err := (&lab.Cluster{Options: o}).Clean(); err != nil {
-			return err
-		}
-		var err error
-		if o.Devices, err = b.disks("a", "b"); err != nil {
-			return err
-		}
-		c, err := lab.Up(ctx, o)
-		if err != nil {
-			return err
-		}
-		b.cluster = c
-		if b.volume, err = c.Volume(ctx, volumeName); err != nil {
-			return err
-		}
-		if m.DirectIO, err = directIO(ctx, c); err != nil {
-			return err
-		}
-		if out, err := lab.Run(ctx, b.binary, "version"); err == nil {
-			m.Twinsan = strings.TrimSpace(string(out))
-		}
-	}
-	if !b.noPeer {
-		b.say("starting tgt")
-		device, err := b.blockDevice("peer", b.sizeMiB<<21)
-		if err != nil {
-			return err
-		}
-		p, err := lab.StartPeer(ctx, filepath.Join(b.dir, "peer"), peerPort, device, b.sizeMiB<<21)
-		switch {
-		case errors.Is(err, lab.ErrNoPeer):
-			b.noPeerWhy = err.Error()
-			b.say("SKIPPED: %v: the table has no peer", err)
-		case err != nil:
-			return err
-		default:
-			b.peer, m.Peer = p, p.Version
-		}
-	}
-	for _, t := range b.targets() {
-		if !t.fills {
-			continue
-		}
-		b.say("filling %d MiB through %s", b.sizeMiB, t.label)
-		if _, err := lab.RunLoad(ctx, b.iscsiload, "--rw", "write", "--once", "--bs", "1m", "--iodepth", "8",
-			"--size", fmt.Sprint(b.sizeMiB<<20), t.url); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func directIO(ctx context.Context, c *lab.Cluster) (bool, error) {
-	var page struct {
-		Devices []struct {
-			Direct bool `json:"direct_io"`
-		} `json:"devices"`
-	}
-	if err := c.JSON(ctx, &page, "device", "list"); err != nil {
-		return false, err
-	}
-	for _, d := range page.Devices {
-		if !d.Direct {
-			return false, nil
-		}
-	}
-	return len(page.Devices) > 0, nil
-}
-
-func (b *bench) tearDown() error {
-	var failed []error
-	if b.cluster != nil {
-		failed = append(failed, b.cluster.Clean())
-	}
-	if b.peer != nil {
-		failed = append(failed, b.peer.Close())
-	}
-	for _, f := range b.loops {
-		failed = append(failed, f.Close())
-	}
-	for _, path := range b.files {
-		failed = append(failed, os.Remove(path))
-	}
-	return errors.Join(failed...)
-}
-
 func (b *bench) say(format string, args ...any) {
 	fmt.Fprintf(os.Stderr, "bench: "+format+"\n", args...)
-}
-
-// cellResult is all measurements of one row on one target.
-type cellResult struct {
-	Row     string            `json:"row"`
-	Depth   int               `json:"depth"`
-	Session int               `json:"sessions"`
-	Target  string            `json:"target"`
-	Command string            `json:"command"`
-	Raw     []json.RawMessage `json:"results"`
-
-	runs   []*lab.Result
-	median *lab.Result
-	row    row
-	ratio  float64 // of twinsan's rate to this one's, median over the rounds
-}
-
-func (b *bench) measure(ctx context.Context, r row) error {
-	var cells []*cellResult
-	var of []target
-	for _, t := range b.targets() {
-		if t.takes(r) {
-			of = append(of, t)
-			cells = append(cells, &cellResult{Row: r.name(), Depth: r.depth, Session: r.sessions, Target: t.label,
-				row: r})
-		}
-	}
-	for _, t := range of {
-		if r.worn && !t.far {
-			b.say("overwriting %d MiB at random through %s", r.size>>20, t.label)
-			if _, err := lab.RunLoad(ctx, b.iscsiload, "--rw", "randwrite", "--once", "--bs", "4k", "--iodepth", "32",
-				"--size", fmt.Sprint(r.size), t.url); err != nil {
-				return err
-			}
-		}
-	}
-	for round := range b.rounds {
-		if b.cluster != nil {
-			// A node with slow devices gives its volumes away: the figures are the owner's.
-			var err error
-			if b.volume, err = b.cluster.Volume(ctx, volumeName); err != nil {
-				return err
-			}
-			of = slices.DeleteFunc(b.targets(), func(t target) bool { return !t.takes(r) })
-		}
-		for i := range of {
-			i = (i + round) % len(of) // take turns in going first
-			t := of[i]
-			result, command, err := b.once(ctx, r, t, round == 0 && b.profile && t.fills && b.cluster != nil)
-			if err != nil {
-				return err
-			}
-			c := cells[i]
-			c.Command = command
-			c.runs, c.Raw = append(c.runs, result), append(c.Raw, result.Raw)
-			_, p99 := latency(r, result)
-			b.say("%-24s depth %2d x %d  %-20s %9.0f IOPS %8.1f MiB/s, p99 %s us, %7.1f us/IO", c.Row, c.Depth,
-				c.Session, c.Target, result.IOPS, result.MiBs, p99, result.CPU.TargetUS)
-		}
-	}
-	for _, c := range cells {
-		c.median = medianRun(c.runs)
-		c.ratio = medianRatio(cells[0].runs, c.runs)
-		b.results = append(b.results, *c)
-	}
-	return nil
-}
-
-func (b *bench) once(ctx context.Context, r row, t target, profile bool) (*lab.Result, string, error) {
-	args := append(r.flags(), "--bs", r.bs, "--iodepth", fmt.Sprint(r.depth), "--sessions", fmt.Sprint(r.sessions),
-		"--size", fmt.Sprint(r.size), "--runtime", lab.Seconds(b.runtime), "--pid", t.pids)
-	args = append(args, t.extra...)
-	if r.access == "cached" {
-		// The first pass fills the cache and is not measured.
-		if _, err := lab.RunLoad(ctx, b.iscsiload, "--rw", "read", "--once", "--bs", "256k", "--size",
-			fmt.Sprint(r.size), t.url); err != nil {
-			return nil, "", err
-		}
-	}
-	l, err := lab.Start(ctx, b.iscsiload, append(args, t.url)...)
-	if err != nil {
-		return nil, "", err
-	}
-	if profile {
-		err := b.saveProfile(ctx, r, l)
-		if err != nil {
-			l.Kill()
-			return nil, "", err
-		}
-	}
-	result, err := l.Wait()
-	if err == nil && result.Errors.SCSI+result.Errors.Short > 0 {
-		err = fmt.Errorf("%s: %d errors, last: %s", l.Command, result.Errors.SCSI+result.Errors.Short,
-			result.Errors.Last)
-	}
-	return result, l.Command, err
-}
-
-// saveProfile takes a CPU profile of the owner while the generator runs.
-func (b *bench) saveProfile(ctx context.Context, r row, l *lab.Load) error {
-	port := b.cluster.DebugPort
-	for i, n := range b.cluster.Nodes {
-		if n.Name == b.volume.Owner {
-			port += i
-		}
-	}
-	seconds := max(1, int(b.runtime/time.Second)-2)
-	q, err := http.NewRequestWithContext(ctx, http.MethodGet,
-		fmt.Sprintf("http://127.0.0.1:%d/debug/pprof/profile?seconds=%d", port, seconds), nil)
-	if err != nil {
-		return err
-	}
-	a, err := http.DefaultClient.Do(q)
-	if err != nil {
-		return err
-	}
-	defer a.Body.Close()
-	if a.StatusCode != http.StatusOK {
-		return fmt.Errorf("profile: %s", a.Status)
-	}
-	plain := strings.NewReplacer(" ", "-", ",", "", "%", "percent").Replace(r.name())
-	name := fmt.Sprintf("%s-%s-depth%d-x%d.pprof", b.out, plain, r.depth, r.sessions)
-	f, err := os.Create(name)
-	if err != nil {
-		return err
-	}
-	_, err = io.Copy(f, a.Body)
-	b.say("profile: go tool pprof -top %s", name)
-	return errors.Join(err, f.Close())
 }

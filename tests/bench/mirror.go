@@ -26,16 +26,8 @@ var mirrorRows = []struct {
 // startAlone brings up a cluster of one node with a volume of the same name. The caller cleans it.
 func (b *bench) startAlone(ctx context.Context) (*lab.Cluster, error) {
 	b.say("starting one node alone")
-	o := lab.Options{
-		Binary: b.binary, Dir: filepath.Join(b.dir, "alone"), DeviceSize: fmt.Sprintf("%dM", max(8*b.sizeMiB, 8192)),
-		DataNodes: 1,
-		Volumes:   []string{fmt.Sprintf("%s:%dM", volumeName, 2*b.sizeMiB)},
-	}
-	var err error
-	if o.Devices, err = b.disks("alone"); err != nil {
-		return nil, err
-	}
-	return lab.Up(ctx, o)
+	return b.startCluster(ctx, lab.Options{Binary: b.binary, Dir: filepath.Join(b.dir, "alone"), DataNodes: 1,
+		Volumes: b.volumes()}, b.deviceBytes())
 }
 
 // mirrorTable measures one node beside two. Both copies of the two share the

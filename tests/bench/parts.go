@@ -30,11 +30,10 @@ const (
 
 // partTable measures with nothing else running.
 func (b *bench) partTable(ctx context.Context) (string, error) {
-	var paths []string
 	var copies []*device.Metered
 	defer func() {
 		for _, d := range copies {
-			_ = d.Close() // again, unless something failed
+			_ = d.Close() // nothing on them is needed
 		}
 	}()
 	for _, name := range []string{"first", "second"} {
@@ -46,7 +45,7 @@ func (b *bench) partTable(ctx context.Context) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		paths, copies = append(paths, path), append(copies, device.Meter(d))
+		copies = append(copies, device.Meter(d))
 	}
 	one, err := durableWrite(copies[:1])
 	if err != nil {
@@ -82,13 +81,7 @@ func (b *bench) partTable(ctx context.Context) (string, error) {
 		}
 		fmt.Fprintf(&t, "| %s | %.0f |\n", name, rate)
 	}
-	for _, d := range copies { // the bare mirror opens them
-		if err := d.Close(); err != nil {
-			return "", err
-		}
-	}
-	mirror, err := bareTable(ctx, paths, b.runtime)
-	return t.String() + mirror, err
+	return t.String(), nil
 }
 
 // durable makes one write durable on all copies, at the same time.
@@ -143,7 +136,7 @@ func mixedRate(copies []*device.Metered, length time.Duration) (float64, error) 
 
 // roundTrip is the mean time until another process has answered a short message over loopback.
 func roundTrip(ctx context.Context) (time.Duration, error) {
-	c, wait, err := startPart(ctx, echoPart)
+	c, err := startPart(ctx, echoPart)
 	if err != nil {
 		return 0, err
 	}
@@ -158,7 +151,7 @@ func roundTrip(ctx context.Context) (time.Duration, error) {
 		}
 	}
 	took := time.Since(began) / partWrites
-	return took, errors.Join(err, c.Close(), wait())
+	return took, errors.Join(err, c.end())
 }
 
 // echo answers each message of roundTrip.

@@ -84,7 +84,7 @@ func (b *bench) report(m *machine) string {
 		last = where
 		p50, p99 := latency(c.row, c.median)
 		ratio := ""
-		if b.cluster != nil && c.Target != "twinsan" {
+		if b.cluster != nil && c.Target != ours {
 			ratio = fmt.Sprintf("%.2f", c.ratio)
 		}
 		fmt.Fprintf(&t, "%s| %s | %.0f | %.1f | %s | %s | %.1f | %.1f | %.0f | %s |\n",

@@ -3,6 +3,8 @@ package main
 import (
 	"fmt"
 	"strings"
+
+	"github.com/twinsan/twinsan/tests/lab"
 )
 
 // target is one thing to measure: a way to a LU, and the flags for it.
@@ -17,14 +19,33 @@ type target struct {
 	fills bool     // fill the LU through it before measuring
 }
 
+// ours labels the target to which all others are compared.
+const ours = "twinsan"
+
+// nodePIDs lists the processes of a cluster's data nodes, for the load generator.
+func nodePIDs(c *lab.Cluster) string {
+	var pids []string
+	for _, n := range c.Nodes {
+		pids = append(pids, fmt.Sprint(n.PID))
+	}
+	return strings.Join(pids, ",")
+}
+
 func (b *bench) targets() []target {
 	var all []target
 	if b.cluster != nil {
-		pids := fmt.Sprintf("%d,%d", b.cluster.Nodes[0].PID, b.cluster.Nodes[1].PID)
+		pids := nodePIDs(b.cluster)
 		all = append(all,
-			target{label: "twinsan", url: b.cluster.URL(b.volume.Owner, b.volume.LUN), pids: pids, fills: true},
+			target{label: ours, url: b.cluster.URL(b.volume.Owner, b.volume.LUN), pids: pids, fills: true},
 			target{label: "twinsan, other node", url: b.cluster.URL(b.volume.Other(), b.volume.LUN), pids: pids,
 				far: true})
+	}
+	if b.before != nil {
+		all = append(all, target{label: "twinsan, before", url: b.before.URL(b.beforeVolume.Owner, b.beforeVolume.LUN),
+			pids: nodePIDs(b.before), fills: true})
+	}
+	if b.bare != nil {
+		all = append(all, target{label: "bare mirror", url: b.bare.URL, pids: b.bare.PIDs, only: writes})
 	}
 	if b.peer != nil {
 		pid := fmt.Sprint(b.peer.PID)

@@ -117,7 +117,7 @@ func LinkLimit(size int64, line *Line, socket func(net.Conn) net.Conn) (Rate, er
 // StreamLimit is LinkLimit between a listener and a dialled connection.
 func StreamLimit(size int64, ln net.Listener, dial func() (net.Conn, error),
 	socket func(net.Conn) net.Conn) (Rate, error) {
-	conf, err := mutualTLS()
+	conf, err := MutualTLS()
 	if err != nil {
 		return Rate{}, err
 	}
@@ -164,8 +164,8 @@ func StreamLimit(size int64, ln net.Listener, dial func() (net.Conn, error),
 	})
 }
 
-// mutualTLS is one configuration for both ends, as between nodes.
-func mutualTLS() (*tls.Config, error) {
+// MutualTLS is one configuration for both ends, as between nodes.
+func MutualTLS() (*tls.Config, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, err

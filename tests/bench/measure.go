@@ -1,0 +1,144 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/twinsan/twinsan/tests/lab"
+)
+
+// cellResult is all measurements of one row on one target.
+type cellResult struct {
+	Row     string            `json:"row"`
+	Depth   int               `json:"depth"`
+	Session int               `json:"sessions"`
+	Target  string            `json:"target"`
+	Command string            `json:"command"`
+	Raw     []json.RawMessage `json:"results"`
+
+	runs   []*lab.Result
+	median *lab.Result
+	row    row
+	ratio  float64 // of twinsan's rate to this one's, median over the rounds
+}
+
+func (b *bench) measure(ctx context.Context, r row) error {
+	var cells []*cellResult
+	var of []target
+	for _, t := range b.targets() {
+		if t.takes(r) {
+			of = append(of, t)
+			cells = append(cells, &cellResult{Row: r.name(), Depth: r.depth, Session: r.sessions, Target: t.label,
+				row: r})
+		}
+	}
+	for _, t := range of {
+		if r.worn && !t.far {
+			b.say("overwriting %d MiB at random through %s", r.size>>20, t.label)
+			if _, err := lab.RunLoad(ctx, b.iscsiload, "--rw", "randwrite", "--once", "--bs", "4k", "--iodepth", "32",
+				"--size", fmt.Sprint(r.size), t.url); err != nil {
+				return err
+			}
+		}
+	}
+	for round := range b.rounds {
+		if err := b.findOwners(ctx); err != nil {
+			return err
+		}
+		of = slices.DeleteFunc(b.targets(), func(t target) bool { return !t.takes(r) })
+		for i := range of {
+			i = (i + round) % len(of) // take turns in going first
+			t := of[i]
+			result, command, err := b.once(ctx, r, t, round == 0 && b.profile && t.label == ours)
+			if err != nil {
+				return err
+			}
+			c := cells[i]
+			c.Command = command
+			c.runs, c.Raw = append(c.runs, result), append(c.Raw, result.Raw)
+			_, p99 := latency(r, result)
+			b.say("%-24s depth %2d x %d  %-20s %9.0f IOPS %8.1f MiB/s, p99 %s us, %7.1f us/IO", c.Row, c.Depth,
+				c.Session, c.Target, result.IOPS, result.MiBs, p99, result.CPU.TargetUS)
+		}
+	}
+	for _, c := range cells {
+		c.median = medianRun(c.runs)
+		c.ratio = medianRatio(cells[0].runs, c.runs)
+		b.results = append(b.results, *c)
+	}
+	return nil
+}
+
+func (b *bench) once(ctx context.Context, r row, t target, profile bool) (*lab.Result, string, error) {
+	args := append(r.flags(), "--bs", r.bs, "--iodepth", fmt.Sprint(r.depth), "--sessions", fmt.Sprint(r.sessions),
+		"--size", fmt.Sprint(r.size), "--runtime", lab.Seconds(b.runtime), "--pid", t.pids)
+	args = append(args, t.extra...)
+	if r.access == "cached" {
+		// The first pass fills the cache and is not measured.
+		if _, err := lab.RunLoad(ctx, b.iscsiload, "--rw", "read", "--once", "--bs", "256k", "--size",
+			fmt.Sprint(r.size), t.url); err != nil {
+			return nil, "", err
+		}
+	}
+	unix.Sync() // else the kernel writes what tgt has left in its cache while another target is measured
+	l, err := lab.Start(ctx, b.iscsiload, append(args, t.url)...)
+	if err != nil {
+		return nil, "", err
+	}
+	if profile {
+		err := b.saveProfile(ctx, r, l)
+		if err != nil {
+			l.Kill()
+			return nil, "", err
+		}
+	}
+	result, err := l.Wait()
+	if err == nil && result.Errors.SCSI+result.Errors.Short > 0 {
+		err = fmt.Errorf("%s: %d errors, last: %s", l.Command, result.Errors.SCSI+result.Errors.Short,
+			result.Errors.Last)
+	}
+	return result, l.Command, err
+}
+
+// saveProfile takes a CPU profile of the owner while the generator runs.
+func (b *bench) saveProfile(ctx context.Context, r row, l *lab.Load) error {
+	port := b.cluster.DebugPort
+	for i, n := range b.cluster.Nodes {
+		if n.Name == b.volume.Owner {
+			port += i
+		}
+	}
+	seconds := max(1, int(b.runtime/time.Second)-2)
+	q, err := http.NewRequestWithContext(ctx, http.MethodGet,
+		fmt.Sprintf("http://127.0.0.1:%d/debug/pprof/profile?seconds=%d", port, seconds), nil)
+	if err != nil {
+		return err
+	}
+	a, err := http.DefaultClient.Do(q)
+	if err != nil {
+		return err
+	}
+	defer a.Body.Close()
+	if a.StatusCode != http.StatusOK {
+		return fmt.Errorf("profile: %s", a.Status)
+	}
+	plain := strings.NewReplacer(" ", "-", ",", "", "%", "percent").Replace(r.name())
+	name := fmt.Sprintf("%s-%s-depth%d-x%d.pprof", b.out, plain, r.depth, r.sessions)
+	f, err := os.Create(name)
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(f, a.Body)
+	b.say("profile: go tool pprof -top %s", name)
+	return errors.Join(err, f.Close())
+}

@@ -1,0 +1,183 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/twinsan/twinsan/tests/lab"
+)
+
+const volumeName = "bench"
+
+// Ports below those that clusters look for.
+const (
+	peerPort    = 14260
+	profilePort = 14900
+)
+
+// setUp starts the targets and fills them.
+func (b *bench) setUp(ctx context.Context, m *machine) error {
+	if !b.noOurs {
+		if err := b.startOurs(ctx, m); err != nil {
+			return err
+		}
+	}
+	if !b.noPeer {
+		if err := b.startPeer(ctx, m); err != nil {
+			return err
+		}
+	}
+	if b.withBare {
+		if err := b.startBareMirror(ctx); err != nil {
+			return err
+		}
+	}
+	for _, t := range b.targets() {
+		if !t.fills {
+			continue
+		}
+		b.say("filling %d MiB through %s", b.sizeMiB, t.label)
+		if _, err := lab.RunLoad(ctx, b.iscsiload, "--rw", "write", "--once", "--bs", "1m", "--iodepth", "8",
+			"--size", fmt.Sprint(b.sizeMiB<<20), t.url); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (b *bench) startOurs(ctx context.Context, m *machine) (err error) {
+	b.say("starting two nodes and a witness")
+	o := lab.Options{Binary: b.binary, Dir: filepath.Join(b.dir, "demo"), Volumes: b.volumes()}
+	if b.profile {
+		o.DebugPort = profilePort
+	}
+	if b.cluster, err = b.startCluster(ctx, o, b.deviceBytes()); err != nil {
+		return err
+	}
+	if m.DirectIO, err = directIO(ctx, b.cluster); err != nil {
+		return err
+	}
+	if out, err := lab.Run(ctx, b.binary, "version"); err == nil {
+		m.Twinsan = strings.TrimSpace(string(out))
+	}
+	if b.beforeBinary != "" {
+		b.say("starting the same with %s", b.beforeBinary)
+		o = lab.Options{Binary: b.beforeBinary, Dir: filepath.Join(b.dir, "before"), Volumes: b.volumes()}
+		if b.before, err = b.startCluster(ctx, o, b.deviceBytes()); err != nil {
+			return err
+		}
+	}
+	return b.findOwners(ctx)
+}
+
+// volumes is the volume of most rows, as a demo is asked for it.
+func (b *bench) volumes() []string { return []string{fmt.Sprintf("%s:%dM", volumeName, 2*b.sizeMiB)} }
+
+// startCluster brings up a cluster whose data nodes have disks of so many bytes, of the kind that -device asks for.
+func (b *bench) startCluster(ctx context.Context, o lab.Options, deviceBytes int64) (_ *lab.Cluster, err error) {
+	// A run that was killed leaves its nodes.
+	if err := (&lab.Cluster{Options: o}).Clean(); err != nil {
+		return nil, err
+	}
+	name := filepath.Base(o.Dir)
+	names := []string{name + "-a", name + "-b"}
+	if o.DataNodes == 1 {
+		names = names[:1]
+	}
+	if o.Devices, err = b.disks(deviceBytes, names...); err != nil {
+		return nil, err
+	}
+	o.DeviceSize = fmt.Sprintf("%dM", deviceBytes>>20)
+	return lab.Up(ctx, o)
+}
+
+// findOwners looks up the volumes again: a node with slow devices gives its volumes away.
+func (b *bench) findOwners(ctx context.Context) (err error) {
+	if b.cluster != nil {
+		b.volume, err = b.cluster.Volume(ctx, volumeName)
+	}
+	if b.before != nil && err == nil {
+		b.beforeVolume, err = b.before.Volume(ctx, volumeName)
+	}
+	return err
+}
+
+func (b *bench) startPeer(ctx context.Context, m *machine) error {
+	b.say("starting tgt")
+	device, err := b.blockDevice("peer", b.sizeMiB<<21)
+	if err != nil {
+		return err
+	}
+	p, err := lab.StartPeer(ctx, filepath.Join(b.dir, "peer"), peerPort, device, b.sizeMiB<<21)
+	switch {
+	case errors.Is(err, lab.ErrNoPeer):
+		b.noPeerWhy = err.Error()
+		b.say("SKIPPED: %v: the table has no peer", err)
+	case err != nil:
+		return err
+	default:
+		b.peer, m.Peer = p, p.Version
+	}
+	return nil
+}
+
+// startBareMirror gives the bare mirror loop devices if the nodes have some, and else files that were written before.
+func (b *bench) startBareMirror(ctx context.Context) (err error) {
+	b.say("starting the bare mirror")
+	disks := []string{"bare-a", "bare-b"}
+	for i, name := range disks {
+		if b.device == loopDevices {
+			disks[i], err = b.blockDevice(name, b.sizeMiB<<20)
+		} else {
+			disks[i], err = b.fullFile(name, b.sizeMiB<<20)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	b.bare, err = startBare(ctx, disks...)
+	return err
+}
+
+func directIO(ctx context.Context, c *lab.Cluster) (bool, error) {
+	var page struct {
+		Devices []struct {
+			Direct bool `json:"direct_io"`
+		} `json:"devices"`
+	}
+	if err := c.JSON(ctx, &page, "device", "list"); err != nil {
+		return false, err
+	}
+	for _, d := range page.Devices {
+		if !d.Direct {
+			return false, nil
+		}
+	}
+	return len(page.Devices) > 0, nil
+}
+
+func (b *bench) tearDown() error {
+	var failed []error
+	for _, c := range []*lab.Cluster{b.cluster, b.before} {
+		if c != nil {
+			failed = append(failed, c.Clean())
+		}
+	}
+	if b.bare != nil {
+		failed = append(failed, b.bare.owner.end())
+	}
+	if b.peer != nil {
+		failed = append(failed, b.peer.Close())
+	}
+	for _, f := range b.loops {
+		failed = append(failed, f.Close())
+	}
+	for _, path := range b.files {
+		failed = append(failed, os.Remove(path))
+	}
+	return errors.Join(failed...)
+}
