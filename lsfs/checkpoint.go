@@ -372,8 +372,9 @@ const takeMost = 8
 func (c *checkpointer) writePages() error {
 	s := c.s
 	staged := c.buf[format.PageSize:]
+	ops := c.stats.ops.Load()
 	for {
-		limit := c.fitPages()
+		began, limit := time.Now(), c.fitPages()
 		for more := true; more && len(c.sums) < limit; {
 			buf := staged[len(c.sums)*format.PageSize:]
 			s.mu.Lock()
@@ -397,7 +398,18 @@ func (c *checkpointer) writePages() error {
 		c.sums = c.sums[:0]
 		c.stats.checkpoint.pages.Add(int64(n))
 		c.stats.checkpoint.identities.Add(identities)
+		if c.leisurely() {
+			ops = c.room.yield(time.Since(began), ops, nil)
+		}
 	}
+}
+
+// leisurely says whether the running checkpoint may leave half of the time to operations: at full speed it makes each
+// of their reads, writes and flushes wait for its own. It may not when they would soon wait for its end, or when the
+// log for the next start grows long meanwhile.
+func (c *checkpointer) leisurely() bool {
+	return !c.awaited.Load() && !c.room.low() && c.bytes.Load() < c.limitBytes/8 &&
+		c.s.pg.DirtyPages()+c.pages.Left() < c.room.dirtyLate
 }
 
 // stage adds pages to the commit that is being made. They stand in the staging buffer, behind those added before.

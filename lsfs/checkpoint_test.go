@@ -4,9 +4,11 @@ import (
 	"math/rand/v2"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
+	"github.com/twinsan/twinsan/lsfs/format"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -104,4 +106,48 @@ func TestRandomWritesSharePages(t *testing.T) {
 	mustCheck(t, s)
 	mustEqualAs(t, s.Volume(1), want, small)
 	mustClose(t, s)
+}
+
+// TestCheckpointGivesWay: beside a host's writes, a checkpoint of many pages leaves the disk to them half of the time.
+// Without a host it takes all of it.
+func TestCheckpointGivesWay(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, 192<<20)
+		r.cfg.ScrubInterval, r.cfg.MergeInterval, r.cfg.CheckpointInterval = -1, -1, time.Hour
+		hosts := newCrowd(t, r, 1)
+		s := hosts.s
+		defer mustClose(t, s)
+		const leaves, diskRate = 400, 100 << 20
+		mustCreate(t, s, 2, leaves*format.WordsPerPage)
+		seq := vol.Seq(0)
+		took := func(beside func()) time.Duration {
+			hosts.device.Set(0, 0)
+			for leaf := range vol.BlockNo(leaves) {
+				seq++
+				hosts.c.must(hosts.c.write(2, seq, leaf*format.WordsPerPage, small(1<<32+uint64(seq))))
+			}
+			hosts.device.Set(diskRate, 0)
+			var other sync.WaitGroup
+			defer other.Wait()
+			other.Go(beside)
+			began := time.Now()
+			if err := s.checkpoint(); err != nil {
+				t.Fatal(err)
+			}
+			return time.Since(began)
+		}
+		alone := took(func() {})
+		beside := took(func() {
+			for written, n := s.Checkpoints(), vol.Seq(1); s.Checkpoints() == written; n++ {
+				hosts.c.must(hosts.c.write(1, n, 0, small(uint64(n))))
+				time.Sleep(time.Millisecond)
+			}
+		})
+		transfer := leaves * format.PageSize * time.Second / diskRate
+		if transfer*3/2 < alone || beside < alone*3/2 {
+			t.Errorf("pages that the disk takes in %v were written in %v alone, and in %v beside a host", transfer, alone,
+				beside)
+		}
+	})
 }
