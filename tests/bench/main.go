@@ -39,7 +39,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/twinsan/twinsan/server/config"
 	"github.com/twinsan/twinsan/tests/lab"
 	"github.com/twinsan/twinsan/vol"
 )
@@ -79,7 +78,7 @@ type bench struct {
 }
 
 func main() {
-	b := &bench{metadataRAM: config.Default().Store.MetadataRAM}
+	b := &bench{metadataRAM: 1 << 30}
 	flag.StringVar(&b.root, "root", ".", "root of the source tree")
 	flag.StringVar(&b.binary, "binary", "bin/twinsan", "twinsan to measure: a release build")
 	flag.StringVar(&b.dir, "dir", "bin/bench", "directory of all devices, on the disk to measure")
