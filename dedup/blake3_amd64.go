@@ -20,10 +20,7 @@ const (
 
 // wide is the kernel of this processor. A kernel whose results differ from the library's is not
 // used; an emulated processor may have one.
-var wide kernel
-
-// init runs after rowSchedule is made. The compiler does not see that widest depends on it.
-func init() { wide = widest() }
+var wide = widest()
 
 func widest() kernel {
 	switch {
@@ -90,7 +87,8 @@ func compress8(in **byte, key *[8]uint32, counters *uint32, blocks int, flags, f
 // compress4 does the same for 4 lanes, and writes their results behind each other. It needs AVX-512F.
 //
 //go:noescape
-func compress4(in **byte, key *[8]uint32, counters *uint32, blocks int, flags, first, last uint32, out *[32]byte)
+func compress4(in **byte, key *[8]uint32, counters *uint32, blocks int, flags, first, last uint32, out *[32]byte,
+	schedule *[7][2][16]uint32)
 
 // rowSchedule tells compress4 which words of the messages it mixes in: for each round, first into the columns, then
 // into the diagonals. A vector picks from the messages of two lanes: the words for the first half of the mixing from
@@ -132,7 +130,7 @@ func (t *tree4) compress(k kernel, n int, key *[8]uint32, counters *[lanes]uint3
 	switch {
 	case k == avx512 && n <= 8:
 		for i := 0; i < n; i += 4 {
-			compress4(&t.in[i], key, &counters[i], blocks, flags, first, last, &t.cvs[i])
+			compress4(&t.in[i], key, &counters[i], blocks, flags, first, last, &t.cvs[i], &rowSchedule)
 		}
 		return
 	case k == avx512:

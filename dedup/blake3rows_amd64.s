@@ -33,8 +33,8 @@ DATA constants<>+8(SB)/4, $0x3C6EF372
 DATA constants<>+12(SB)/4, $0xA54FF53A
 GLOBL constants<>(SB), RODATA|NOPTR, $16
 
-// func compress4(in **byte, key *[8]uint32, counters *uint32, blocks int, flags, first, last uint32, out *[32]byte)
-TEXT ·compress4(SB), NOSPLIT, $0-56
+// func compress4(in **byte, key *[8]uint32, counters *uint32, blocks int, flags, first, last uint32, out *[32]byte, schedule *[7][2][16]uint32)
+TEXT ·compress4(SB), NOSPLIT, $0-64
 	MOVQ in+0(FP), SI
 	MOVQ key+8(FP), DI
 	MOVQ counters+16(FP), R10
@@ -42,7 +42,7 @@ TEXT ·compress4(SB), NOSPLIT, $0-56
 	MOVL flags+32(FP), AX
 	MOVL first+36(FP), BX
 	MOVL last+40(FP), DX
-	LEAQ ·rowSchedule(SB), R11
+	MOVQ schedule+56(FP), R11
 	XORQ R9, R9
 	ORL  AX, BX                    // flags of the first message
 
