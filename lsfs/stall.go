@@ -17,7 +17,8 @@ const (
 	// the pages that moved blocks made dirty. While the cleaner finds work, or segments are on their way to be free,
 	// roundsPatient times as many are allowed.
 	roundsMax, roundsPatient = 8, 8
-	// roundSegments ends a round. Without it the cleaner of a full pool could move data for ever, while operations wait.
+	// roundSegments ends a round. Without it the cleaner of a full pool could move data for ever while operations
+	// wait.
 	roundSegments = 64
 )
 

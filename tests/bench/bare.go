@@ -73,8 +73,10 @@ func playOwner(parent net.Conn, disks []string) (err error) {
 		ended <- v.link.receive(8, func(p []byte) { v.stored(1, binary.LittleEndian.Uint64(p[len(p)-8:])) }, func() {})
 	}()
 	go func() {
-		err := gob.NewEncoder(parent).Encode(bareMirror{URL: fmt.Sprintf("iscsi://%s/%s/0", target.Addrs()[0], bareName),
-			PIDs: fmt.Sprintf("%d,%d", os.Getpid(), replica.pid)})
+		err := gob.NewEncoder(parent).Encode(bareMirror{
+			URL:  fmt.Sprintf("iscsi://%s/%s/0", target.Addrs()[0], bareName),
+			PIDs: fmt.Sprintf("%d,%d", os.Getpid(), replica.pid),
+		})
 		if err == nil {
 			_, err = io.Copy(io.Discard, parent)
 		}

@@ -53,8 +53,8 @@ func startPart(ctx context.Context, role string, args ...string) (*part, error) 
 	return &part{c, other.Process.Pid, other.Wait}, nil
 }
 
-// startCalm starts a process whose timers may be 3 ms late. So the monitor of its runtime takes as little processor time
-// as that of a node (cmd/twinsan/monitor.go). A process inherits this from the thread that starts it.
+// startCalm starts a process whose timers may be 3 ms late. So the monitor of its runtime takes as little processor
+// time as that of a node (cmd/twinsan/monitor.go). A process inherits this from the thread that starts it.
 func startCalm(c *exec.Cmd) error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()

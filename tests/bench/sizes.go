@@ -61,7 +61,8 @@ func (b *bench) sizeTable(ctx context.Context) (_ string, err error) {
 	}
 	var t strings.Builder
 	fmt.Fprintf(&t, "\n4K random writes, 32 in flight, with %s of RAM for metadata; medians\n\n"+
-		"| over GiB | IOPS | p50 us | p99 us | CPU us/IO | of the first row |\n|--:|--:|--:|--:|--:|--:|\n", b.metadataRAM)
+		"| over GiB | IOPS | p50 us | p99 us | CPU us/IO | of the first row |\n|--:|--:|--:|--:|--:|--:|\n",
+		b.metadataRAM)
 	for i, gib := range sizes {
 		m := medianRun(runs[i])
 		var costs []float64
