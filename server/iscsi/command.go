@@ -102,28 +102,6 @@ func (c *connection) start(t *task, data []byte) {
 	}
 }
 
-// respond completes a task that the device server does not know (any more).
-func (c *connection) respond(t *task) {
-	if t.failed && !t.Aborted.Load() {
-		t.applyFailure()
-	}
-	c.mu.Lock()
-	c.finishLocked(t)
-	c.mu.Unlock()
-}
-
-// forget has the device server drop a task that will not be executed. An earlier abort keeps its
-// result.
-func (c *connection) forget(t *task) {
-	aborted := t.Aborted.Load() && t.Status == statusTaskAborted
-	c.target.device.Forget(&t.Task)
-	t.begun = false
-	t.SenseLen, t.Transfer, t.Status = 0, 0, statusGood
-	if aborted {
-		t.Status = statusTaskAborted
-	}
-}
-
 // park lets a task wait for Data-Out.
 func (c *connection) park(t *task) {
 	c.mu.Lock()

@@ -84,29 +84,6 @@ func (t *Target) callOff(asked []*session) {
 	t.log.Info("drain called off", "target", t.name)
 }
 
-// refusesLocked reports whether a session may not begin now. Under Target.mu.
-func (t *Target) refusesLocked(l *login) bool {
-	if t.closing || l.discovery {
-		return t.closing
-	}
-	_, leaves := t.login.directory.Redirect(l.initiator)
-	return leaves
-}
-
-// redirect returns where a normal login has to go instead, with statusMoved, or the status that
-// refuses it for now.
-func (c *loginConfig) redirect(initiator string) (addr string, status uint16) {
-	addr, ok := c.directory.Redirect(initiator)
-	own := func(p Portal) bool { return p.Group == c.group && p.Addr == addr }
-	switch {
-	case !ok:
-		return "", statusSuccess
-	case slices.ContainsFunc(c.directory.Portals(initiator), own):
-		return "", statusUnavailable
-	}
-	return addr, statusMoved
-}
-
 // stay takes a logout request back, as far as that is possible: the initiator may still follow it.
 // It returns false when the connection is ending.
 func (c *connection) stay() bool {

@@ -237,10 +237,6 @@ func declaration(key string) bool {
 	return false
 }
 
-func securityKey(key string) bool {
-	return key == "AuthMethod" || strings.HasPrefix(key, "CHAP_")
-}
-
 func validLength(p pdu.Pair) bool {
 	if p.Key == "CHAP_C" {
 		return len(p.Value) <= maxChallengeTextBytes
@@ -413,4 +409,18 @@ func (l *login) chooseMethod(offer string, reply []byte) ([]byte, uint16) {
 		}
 	}
 	return nil, statusAuthentication
+}
+
+// redirect returns where a normal login has to go instead, with statusMoved, or the status that
+// refuses it for now.
+func (c *loginConfig) redirect(initiator string) (addr string, status uint16) {
+	addr, ok := c.directory.Redirect(initiator)
+	own := func(p Portal) bool { return p.Group == c.group && p.Addr == addr }
+	switch {
+	case !ok:
+		return "", statusSuccess
+	case slices.ContainsFunc(c.directory.Portals(initiator), own):
+		return "", statusUnavailable
+	}
+	return addr, statusMoved
 }

@@ -215,3 +215,7 @@ func number(value string, lo, hi uint32) (uint32, bool) {
 	}
 	return uint32(n), true
 }
+
+func securityKey(key string) bool {
+	return key == "AuthMethod" || strings.HasPrefix(key, "CHAP_")
+}

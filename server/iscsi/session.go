@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/twinsan/twinsan/server/scsi"
@@ -295,4 +296,31 @@ func (t *Target) expireSessions(now time.Duration) {
 	for _, s := range due {
 		t.detach(s, true)
 	}
+}
+
+// refusesLocked reports whether a session may not begin now. Under Target.mu.
+func (t *Target) refusesLocked(l *login) bool {
+	if t.closing || l.discovery {
+		return t.closing
+	}
+	_, leaves := t.login.directory.Redirect(l.initiator)
+	return leaves
+}
+
+// connectionsLocked returns the logged-in connections of an initiator, or all
+// for "".
+func (t *Target) connectionsLocked(initiator string) []*connection {
+	var conns []*connection
+	for _, s := range t.sessions {
+		if s.conn != nil && (initiator == "" || s.initiator == initiator) {
+			conns = append(conns, s.conn)
+		}
+	}
+	return conns
+}
+
+func (t *Target) connections(initiator string) []*connection {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.connectionsLocked(strings.ToLower(initiator))
 }

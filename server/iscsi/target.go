@@ -5,10 +5,8 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net"
-	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -236,10 +234,6 @@ func New(c Config) (*Target, error) {
 	return t, nil
 }
 
-// elapsed is the time since the target was made, and a nanosecond: 0 stands for
-// never.
-func (t *Target) elapsed() time.Duration { return t.now().Sub(t.born) + 1 }
-
 // Start listens on all portals and serves them until Close or until ctx ends. A portal with a
 // missing address is served as soon as the machine has it.
 func (t *Target) Start(ctx context.Context) error {
@@ -301,24 +295,6 @@ func (t *Target) shutdown() {
 	})
 }
 
-// connectionsLocked returns the logged-in connections of an initiator, or all
-// for "".
-func (t *Target) connectionsLocked(initiator string) []*connection {
-	var conns []*connection
-	for _, s := range t.sessions {
-		if s.conn != nil && (initiator == "" || s.initiator == initiator) {
-			conns = append(conns, s.conn)
-		}
-	}
-	return conns
-}
-
-func (t *Target) connections(initiator string) []*connection {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.connectionsLocked(strings.ToLower(initiator))
-}
-
 // DropSessions resets (RST) the connections of an initiator, or all for "". Unsent output is
 // dropped, and no more is read. It does not wait; the sessions end like lost ones, once their tasks
 // are aborted and without effect (Config.AwaitAborted). It is the device server's hook.
@@ -340,35 +316,6 @@ func (t *Target) RequestLogout(initiator string, within time.Duration) {
 // AbortWaiting is the device server's hook for aborted tasks that wait for
 // their Data-Out.
 func (t *Target) AbortWaiting(task *scsi.Task) { abortWaiting(task) }
-
-// Send sends the responses that were completed since the last call. The goroutine that completed a
-// batch of tasks calls it after the batch. It does not wait for an initiator.
-func (t *Target) Send() {
-	for {
-		t.pending.mu.Lock()
-		n := len(t.pending.connections)
-		if n == 0 {
-			t.pending.mu.Unlock()
-			return
-		}
-		c := t.pending.connections[n-1]
-		t.pending.connections[n-1] = nil
-		t.pending.connections = t.pending.connections[:n-1]
-		c.pended = false
-		t.pending.mu.Unlock()
-		c.send()
-	}
-}
-
-// addPending notes that a connection has output to send.
-func (t *Target) addPending(c *connection) {
-	t.pending.mu.Lock()
-	if !c.pended {
-		c.pended = true
-		t.pending.connections = append(t.pending.connections, c)
-	}
-	t.pending.mu.Unlock()
-}
 
 // grantMemory serves the line for buffers.
 func (t *Target) grantMemory() {
@@ -422,130 +369,4 @@ func (t *Target) tick() {
 	t.expireSessions(now)
 	t.buffers.remind()
 	t.guard.sweep(t.now())
-}
-
-// accept takes connections of one portal. When the process is out of file descriptors it waits a
-// moment, so that disks and peers get theirs.
-func (t *Target) accept(l net.Listener) {
-	var pause time.Duration
-	for {
-		conn, err := l.Accept()
-		if err != nil {
-			select {
-			case <-t.stop:
-				return
-			default:
-			}
-			if errors.Is(err, net.ErrClosed) {
-				return
-			}
-			pause = min(max(2*pause, 5*time.Millisecond), time.Second)
-			t.log.Warn("accept failed", "target", t.name, "err", err)
-			timer := time.NewTimer(pause)
-			select {
-			case <-timer.C:
-			case <-t.stop:
-				timer.Stop()
-				return
-			}
-			continue
-		}
-		pause = 0
-		c, err := newConnection(t, conn.(*net.TCPConn))
-		if err != nil {
-			_ = conn.Close()
-			continue
-		}
-		if !t.enterLogin(c) {
-			_ = conn.Close()
-			return
-		}
-	}
-}
-
-// enterLogin starts the goroutine of a new connection. At a bound it closes the oldest connection
-// in login phase, first one of the same address.
-func (t *Target) enterLogin(c *connection) bool {
-	t.mu.Lock()
-	if t.closing {
-		t.mu.Unlock()
-		return false
-	}
-	var victim *connection
-	if t.halfOpenLocked(c.address) >= t.limits.HalfOpenPerAddress {
-		victim = t.oldestHalfOpenLocked(func(o *connection) bool { return o.address == c.address })
-	} else if len(t.halfOpen) >= t.limits.HalfOpen {
-		victim = t.oldestHalfOpenLocked(func(*connection) bool { return true })
-	}
-	if victim != nil {
-		t.removeHalfOpenLocked(victim)
-	}
-	t.halfOpen = append(t.halfOpen, c)
-	t.running.Go(func() { t.handle(c) })
-	t.mu.Unlock()
-	if victim != nil {
-		t.count(&t.counters.evicted)
-		victim.cut(errDropped, true)
-	}
-	return true
-}
-
-func (t *Target) halfOpenLocked(address netip.Addr) int {
-	n := 0
-	for _, o := range t.halfOpen {
-		if o.address == address {
-			n++
-		}
-	}
-	return n
-}
-
-// oldestHalfOpenLocked finds the connection to close: first one that has sent no login request,
-// then the oldest.
-func (t *Target) oldestHalfOpenLocked(match func(*connection) bool) *connection {
-	var oldest *connection
-	for _, o := range t.halfOpen {
-		switch {
-		case !match(o):
-		case !o.progress.spoke.Load():
-			return o
-		case oldest == nil:
-			oldest = o
-		}
-	}
-	return oldest
-}
-
-func (t *Target) removeHalfOpenLocked(c *connection) {
-	for i, o := range t.halfOpen {
-		if o == c {
-			t.halfOpen = append(t.halfOpen[:i], t.halfOpen[i+1:]...)
-			return
-		}
-	}
-}
-
-// handle is the goroutine of one connection.
-func (t *Target) handle(c *connection) {
-	rest, ok := t.logIn(c)
-	t.mu.Lock()
-	t.removeHalfOpenLocked(c)
-	t.mu.Unlock()
-	if !ok {
-		_ = c.conn.Close()
-		return
-	}
-	c.in.take()
-	c.in.w = copy(c.in.buf, rest)
-	err := c.serve()
-	gracefully := !c.dropped.Load() && !errors.Is(err, io.EOF)
-	if gracefully {
-		c.finish()
-	}
-	c.shut(gracefully)
-	s := c.session
-	t.log.Info("connection ended", "nexus", s.initiator, "peer", c.peer, "err", err)
-	t.event(Event{Kind: ConnectionEnded, Initiator: s.initiator, Peer: c.peer, Portal: c.portal, Discovery: s.discovery,
-		Reason: err.Error()})
-	t.connectionEnded(c, err)
 }
