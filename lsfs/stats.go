@@ -25,23 +25,10 @@ type Stats struct {
 
 	PinHits, PinMisses int64
 
-	SegmentsCleaned, CleanerBytes, CleanerPages int64
-	ColdSegments                                int64 // segments whose cold blocks were packed
-	// cold blocks that the cleaner stored again with zstd, in groups or alone
-	Recompressed                       int64
-	RecompressedWon                    int64 // bytes saved by that
-	Checkpoints, CheckpointPages       int64
-	CheckpointIdentities               int64 // of CheckpointPages, pages of block identities
-	PageReads, BlockReads, DeviceReads int64 // pages, blocks, I/Os for blocks
-	GroupReads                         int64 // groups of cold blocks that were decoded for reads
-	// blocks that another reader was already reading, so that one read served both
-	SharedReads                           int64
-	AheadBlocks                           int64 // blocks read ahead
-	WarmBlocks                            int64 // blocks that entered the cache when they were written
-	ChecksumErrors, DeviceErrors, Repairs int64
-	SpaceWaits, SpaceRefused              int64
-	Paced                                 time.Duration // time that operations waited for the cleaner
-	PagesRebuilt                          int64         // metadata pages made again from parity
+	CleanerStats
+	MetadataStats
+	ReadStats
+	DamageStats
 
 	Segments      map[string]int // by state
 	Returning     int64          // bytes of segments without live data: checkpoints free them
@@ -50,19 +37,53 @@ type Stats struct {
 	// SalvagedBlocks are the blocks that a salvage holds, including those that volumes map again.
 	SalvagedBlocks uint64
 	UniqueBytes    int64 // stored bytes of blocks that are referenced
-	Pages          int64 // ids of metadata pages in use
-	IdentityPages  int64 // of them, pages of block identities
-	SharedPages    int64 // of them, pages with more than one parent
 	Snapshots      int
-	PagesResident  int64
-	PagesDirty     int64
-	MetadataBytes  int64 // RAM of frames, bytes
-	FixedBytes     int64 // RAM of the page directory and the segment table, bytes
 	L1             cache.Stats
 	L2             L2Stats
-	Ring           bool // reads go through io_uring
 	Index          dedup.IndexStats
 	Poisoned       error
+}
+
+// CleanerStats count the cleaner's work, and the operations that waited for room or found none.
+type CleanerStats struct {
+	SegmentsCleaned, CleanerBytes, CleanerPages int64
+	ColdSegments                                int64 // segments whose cold blocks were packed
+	// cold blocks that the cleaner stored again with zstd, in groups or alone
+	Recompressed    int64
+	RecompressedWon int64 // bytes saved by that
+
+	SpaceWaits, SpaceRefused int64
+	Paced                    time.Duration // time that operations waited for the cleaner
+}
+
+// ReadStats count the reads from the devices, and what saved some.
+type ReadStats struct {
+	PageReads, BlockReads, DeviceReads int64 // pages, blocks, I/Os for blocks
+	GroupReads                         int64 // groups of cold blocks that were decoded for reads
+	// blocks that another reader was already reading, so that one read served both
+	SharedReads int64
+	AheadBlocks int64 // blocks read ahead
+	WarmBlocks  int64 // blocks that entered the cache when they were written
+	Ring        bool  // reads go through io_uring
+}
+
+// DamageStats count errors and repairs.
+type DamageStats struct {
+	ChecksumErrors, DeviceErrors, Repairs int64
+	PagesRebuilt                          int64 // metadata pages made again from parity
+}
+
+// MetadataStats are those of the pages of maps and identities.
+type MetadataStats struct {
+	Checkpoints, CheckpointPages int64
+	CheckpointIdentities         int64 // of CheckpointPages, pages of block identities
+	Pages                        int64 // ids of metadata pages in use
+	IdentityPages                int64 // of them, pages of block identities
+	SharedPages                  int64 // of them, pages with more than one parent
+	PagesResident                int64
+	PagesDirty                   int64
+	MetadataBytes                int64 // RAM of frames, bytes
+	FixedBytes                   int64 // RAM of the page directory and the segment table, bytes
 }
 
 // WriteAmplification returns the bytes written to the devices for each byte of new blocks since Open, including
@@ -93,29 +114,34 @@ func (s *Store) Checkpoints() int64 { return s.stats.checkpoint.written.Load() }
 
 // Stats returns the counters. It looks at each segment, and takes the store's lock only for short times.
 func (s *Store) Stats() Stats {
-	c := &s.stats
+	c, packing := &s.stats, &s.rooms().cleaner.packing
 	st := Stats{
 		CommitMicros: c.commit.read(), FlushMicros: c.flush.read(), CommitOps: c.batch.read(),
 		Ops: c.ops.Load(), Relaxed: c.relaxed.Load(), Unflushed: s.Unflushed(), LogBytes: c.logBytes.Load(),
 		BlocksNew: c.blocksNew.Load(), BlocksRef: c.blocksRef.Load(),
 		BlocksZero: c.blocksZero.Load(), StoredBytes: c.storedBytes.Load(),
 		PinHits: c.pins.hits.Load(), PinMisses: c.pins.misses.Load(),
-		SegmentsCleaned: c.cleaner.segments.Load(),
-		CleanerBytes:    c.cleaner.bytes.Load(), CleanerPages: c.cleaner.pages.Load(),
-		ColdSegments: s.rooms().coldness.packed.Load(),
-		Recompressed: s.rooms().cleaner.packing.blocks.Load(), RecompressedWon: s.rooms().cleaner.packing.won.Load(),
-		Checkpoints: c.checkpoint.written.Load(), CheckpointPages: c.checkpoint.pages.Load(),
-		CheckpointIdentities: c.checkpoint.identities.Load(),
-		PageReads:            s.pg.Reads(), BlockReads: c.read.blocks.Load(), DeviceReads: c.read.device.Load(),
-		GroupReads:     c.read.groups.Load(),
-		ChecksumErrors: c.damage.checksums.Load(), DeviceErrors: c.damage.devices.Load(),
-		Repairs:    c.damage.repairs.Load(),
-		SpaceWaits: c.spaceWaits.Load(), SpaceRefused: c.spaceRefused.Load(),
-		Paced:        time.Duration(c.throttledNanos.Load()),
-		PagesRebuilt: c.damage.rebuilt.Load(),
-		SharedReads:  c.read.shared.Load(), AheadBlocks: c.read.ahead.Load(), WarmBlocks: c.warmBlocks.Load(),
-		Ring: s.reads.Ring(),
-		L1:   s.l1.Stats(), L2: s.rooms().l2.stats(), Index: s.index.Stats(), Poisoned: s.Failure(),
+		CleanerStats: CleanerStats{
+			SegmentsCleaned: c.cleaner.segments.Load(), CleanerBytes: c.cleaner.bytes.Load(),
+			CleanerPages: c.cleaner.pages.Load(), ColdSegments: s.rooms().coldness.packed.Load(),
+			Recompressed: packing.blocks.Load(), RecompressedWon: packing.won.Load(),
+			SpaceWaits: c.spaceWaits.Load(), SpaceRefused: c.spaceRefused.Load(),
+			Paced: time.Duration(c.throttledNanos.Load()),
+		},
+		MetadataStats: MetadataStats{
+			Checkpoints: c.checkpoint.written.Load(), CheckpointPages: c.checkpoint.pages.Load(),
+			CheckpointIdentities: c.checkpoint.identities.Load(),
+		},
+		ReadStats: ReadStats{
+			PageReads: s.pg.Reads(), BlockReads: c.read.blocks.Load(), DeviceReads: c.read.device.Load(),
+			GroupReads: c.read.groups.Load(), SharedReads: c.read.shared.Load(), AheadBlocks: c.read.ahead.Load(),
+			WarmBlocks: c.warmBlocks.Load(), Ring: s.reads.Ring(),
+		},
+		DamageStats: DamageStats{
+			ChecksumErrors: c.damage.checksums.Load(), DeviceErrors: c.damage.devices.Load(),
+			Repairs: c.damage.repairs.Load(), PagesRebuilt: c.damage.rebuilt.Load(),
+		},
+		L1: s.l1.Stats(), L2: s.rooms().l2.stats(), Index: s.index.Stats(), Poisoned: s.Failure(),
 		Segments: map[string]int{},
 	}
 	st.L1.Hits -= min(st.L1.Hits, uint64(c.read.tryHits.Load()))

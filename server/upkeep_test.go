@@ -619,10 +619,10 @@ func TestRisk(t *testing.T) {
 		s := &status.Status{Quorum: true, Voters: 3, VotersUp: 3}
 		for _, name := range []string{"a", "b"} {
 			s.Nodes = append(s.Nodes, status.Member{Name: name, Role: status.Data, State: status.NodeUp, Voter: true,
-				Mode: status.ModeServing})
+				Service: status.Service{Mode: status.ModeServing}})
 		}
 		s.Nodes = append(s.Nodes, status.Member{Name: "w", Role: status.Witness, State: status.NodeUp, Voter: true,
-			Mode: status.ModeServing})
+			Service: status.Service{Mode: status.ModeServing}})
 		for _, name := range []string{"vm1", "vm2"} {
 			s.Volumes = append(s.Volumes, status.Volume{Name: name, State: status.VolumeOnline, Owner: "a",
 				Replicas: []status.Replica{{Node: "a", State: status.ReplicaInSync, Owner: true},

@@ -93,7 +93,8 @@ func New() *Backend {
 		n := status.Member{ID: id, Name: name, Role: role, State: status.NodeUp,
 			Sync: fmt.Sprintf("10.0.1.1%d:7400", id), Management: fmt.Sprintf("10.0.1.1%d:7400", id),
 			API:   fmt.Sprintf("10.0.1.1%d:7443", id),
-			Voter: true, Mode: status.ModeServing, Incarnation: 4, Version: "1.0.0", Started: Epoch, Leader: id == 1}
+			Voter: true, Service: status.Service{Mode: status.ModeServing}, Incarnation: 4, Version: "1.0.0",
+			Started: Epoch, Leader: id == 1}
 		if role == status.Data {
 			n.Portals, n.Pool = []string{fmt.Sprintf("10.0.2.1%d:3260", id)}, pool(10*gib)
 			n.Replicas, n.InSync = 1, 1
@@ -150,14 +151,21 @@ func (b *Backend) add(spec server.VolumeSpec) *status.Volume {
 	b.State.Volumes = append(b.State.Volumes, status.Volume{
 		ID: vol.ID(n), Name: spec.Name, UUID: fmt.Sprintf("00000000-0000-4000-8000-%012d", b.made), LUN: uint16(n - 1),
 		Serial: fmt.Sprintf("tw%06d", n), NAA: fmt.Sprintf("naa.3000000000%06d", n), Size: spec.Size,
-		LogicalBlock:  max(512, spec.LogicalBlock),
-		PhysicalBlock: cmp.Or(spec.PhysicalBlock, 4096), Room: 70 << 30,
-		Paths: []status.Path{
-			{Node: "a", State: status.PathOptimized, Portals: []string{"10.0.2.11:3260"}},
-			{Node: "b", State: status.PathNonOptimized, Portals: []string{"10.0.2.12:3260"}},
+		LogicalBlock: max(512, spec.LogicalBlock),
+		Unit: status.Unit{
+			PhysicalBlock: cmp.Or(spec.PhysicalBlock, 4096),
+			Paths: []status.Path{
+				{Node: "a", State: status.PathOptimized, Portals: []string{"10.0.2.11:3260"}},
+				{Node: "b", State: status.PathNonOptimized, Portals: []string{"10.0.2.12:3260"}},
+			},
 		},
-		WritePolicy: policyOf(spec.MirroredRAM), StrictReads: spec.StrictReads, Reserved: spec.Reserve,
-		Filling: spec.Filling,
+		Room: 70 << 30,
+		Guarantees: status.Guarantees{
+			WritePolicy: policyOf(spec.MirroredRAM),
+			StrictReads: spec.StrictReads,
+			Reserved:    spec.Reserve,
+		},
+		Content: status.Content{Filling: spec.Filling},
 		Dedup:   spec.Dedup, Compress: spec.Compress, Thin: !spec.Thick, Hosts: spec.Hosts, AnyHost: spec.AnyHost,
 		Created: Epoch,
 		State:   status.VolumeOnline, Epoch: 1, Owner: "a", ServedBy: []string{"a", "b"}, Mapped: 3 << 30,

@@ -125,6 +125,16 @@ type volumeView struct {
 	Mapped       uint64        `json:"mapped_bytes"`
 	Traffic      trafficView   `json:"traffic"`
 
+	unitView
+	Snapshots uint32 `json:"snapshots"`
+	contentView
+
+	Preferred string `json:"preferred_node,omitempty"`
+	Lineage   string `json:"lineage,omitempty"`
+}
+
+// unitView is a volume as the device servers see it.
+type unitView struct {
 	PhysicalBlock uint32            `json:"physical_block_bytes"`
 	ReadOnlyHosts []string          `json:"read_only_hosts"`
 	Paths         []pathView        `json:"paths"`
@@ -132,17 +142,17 @@ type volumeView struct {
 	Commands      []countView       `json:"commands"`
 	Offloads      []offloadView     `json:"offloads"`
 	Reservations  *reservationsView `json:"reservations,omitempty"`
-	Snapshots     uint32            `json:"snapshots"`
-	Origin        string            `json:"origin,omitempty"`
-	Restoring     bool              `json:"restoring,omitempty"`
-	Filling       string            `json:"filling,omitempty"`
-	Arriving      bool              `json:"arriving,omitempty"`
-	Remote        string            `json:"remote,omitempty"`
-	RemoteCopy    bool              `json:"remote_copy,omitempty"`
-	RemoteNewest  *time.Time        `json:"remote_newest,omitempty"`
+}
 
-	Preferred string `json:"preferred_node,omitempty"`
-	Lineage   string `json:"lineage,omitempty"`
+// contentView says where a volume's content comes from, and where it is copied to.
+type contentView struct {
+	Origin       string     `json:"origin,omitempty"`
+	Restoring    bool       `json:"restoring,omitempty"`
+	Filling      string     `json:"filling,omitempty"`
+	Arriving     bool       `json:"arriving,omitempty"`
+	Remote       string     `json:"remote,omitempty"`
+	RemoteCopy   bool       `json:"remote_copy,omitempty"`
+	RemoteNewest *time.Time `json:"remote_newest,omitempty"`
 }
 
 type deviceView struct {
@@ -206,31 +216,6 @@ type eventView struct {
 	Caller   string    `json:"caller,omitempty"`
 }
 
-func views[A, B any](list []A, f func(A) B) []B {
-	out := make([]B, 0, len(list))
-	for _, a := range list {
-		out = append(out, f(a))
-	}
-	return out
-}
-
-func words(list []string) []string { return append([]string{}, list...) }
-
-func moment(t time.Time) *time.Time {
-	if t.IsZero() {
-		return nil
-	}
-	t = t.UTC().Truncate(time.Millisecond)
-	return &t
-}
-
-func since(t *time.Time) string {
-	if t == nil {
-		return ""
-	}
-	return clock(*t)
-}
-
 func viewProblem(p *v1.Problem) problemView {
 	return problemView{api.Word(p.Severity, "HEALTH_"), p.Code, p.Cause, p.Risk, p.Remedy, p.About}
 }
@@ -290,12 +275,25 @@ func viewVolume(v *v1.Volume) volumeView {
 				r.ResyncSentBytes, r.ResyncLeft.AsDuration().Seconds(), moment(api.Time(r.OutOfSyncSince))}
 		}),
 		ServedBy: words(v.ServedBy), Mapped: v.MappedBytes, Traffic: viewTraffic(v.Traffic),
-		PhysicalBlock: v.PhysicalBlockBytes, ReadOnlyHosts: words(v.ReadOnlyHosts), Room: v.RoomBytes,
-		Paths:    views(v.Paths, viewPath),
-		Commands: views(v.Counts, viewCount), Offloads: views(v.Offloads, viewOffload),
-		Reservations: viewReservations(v.Reservations),
-		Snapshots:    v.Snapshots, Origin: v.Origin, Restoring: v.Restoring, Filling: v.Filling, Arriving: v.Arriving,
-		Remote: v.Remote, RemoteCopy: v.RemoteCopy, RemoteNewest: moment(api.Time(v.RemoteNewest)),
+		unitView: unitView{
+			PhysicalBlock: v.PhysicalBlockBytes,
+			ReadOnlyHosts: words(v.ReadOnlyHosts),
+			Room:          v.RoomBytes,
+			Paths:         views(v.Paths, viewPath),
+			Commands:      views(v.Counts, viewCount),
+			Offloads:      views(v.Offloads, viewOffload),
+			Reservations:  viewReservations(v.Reservations),
+		},
+		Snapshots: v.Snapshots,
+		contentView: contentView{
+			Origin:       v.Origin,
+			Restoring:    v.Restoring,
+			Filling:      v.Filling,
+			Arriving:     v.Arriving,
+			Remote:       v.Remote,
+			RemoteCopy:   v.RemoteCopy,
+			RemoteNewest: moment(api.Time(v.RemoteNewest)),
+		},
 		Preferred: v.PreferredNode, Lineage: v.Lineage,
 	}
 }

@@ -26,7 +26,7 @@ func (o *Observer) Recorded(state *cluster.State) *Status {
 			Portals: slices.Clone(x.Serves()), API: x.API, Metrics: x.Metrics,
 			Leader: x.ID == leader, Voter: slices.Contains(voters, x.ID), Incarnation: uint64(x.Incarnation),
 			Version: x.Version, Started: x.Started,
-			Draining: x.Draining, Mode: modes[x.Mode], ModeSince: x.ModeSince,
+			Service: Service{Draining: x.Draining, Mode: modes[x.Mode], ModeSince: x.ModeSince},
 		}
 		if x.EvacuateTo != 0 {
 			m.EvacuateTo = state.NodeName(x.EvacuateTo)
@@ -78,8 +78,8 @@ func volumeOf(state *cluster.State, v *cluster.Volume) Volume {
 		Size: v.Record.SizeBytes, LogicalBlock: v.BlockBytes, Dedup: v.Record.Dedup, Compress: v.Record.Compress,
 		Thin:  v.Thin,
 		Hosts: slices.Clone(v.Hosts), AnyHost: v.AnyHost, Created: v.Created, Epoch: uint64(v.Record.Epoch),
-		State:         VolumeStarting,
-		PhysicalBlock: v.PhysicalBytes, ReadOnly: slices.Clone(v.ReadOnly),
+		State: VolumeStarting,
+		Unit:  Unit{PhysicalBlock: v.PhysicalBytes, ReadOnly: slices.Clone(v.ReadOnly)},
 	}
 	x.Restoring, x.StrictReads, x.Arriving = v.Restoring != 0, v.Record.StrictReads, v.Arriving()
 	if v.Incomplete() {

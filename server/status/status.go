@@ -152,14 +152,19 @@ type Member struct {
 	Pool        *Pool // nil: a witness, or no answer
 	Traffic     Traffic
 	Sessions    int
-	Draining    bool // volumes and initiators leave it
-	Mode        Mode
-	EvacuateTo  string    // empty: any node
-	ModeSince   time.Time // when it was set to Mode
-	Scrub       *Scrub    // nil: a witness, or no answer
-	Error       string    // why it is not up, when known
-	DataDir     *Room     // nil: no answer
-	Silent      bool      // it runs, and does not report; its State is NodeDown
+	Service
+	Scrub   *Scrub // nil: a witness, or no answer
+	Error   string // why it is not up, when known
+	DataDir *Room  // nil: no answer
+	Silent  bool   // it runs, and does not report; its State is NodeDown
+}
+
+// Service says whether a node is in service, or leaves it.
+type Service struct {
+	Draining   bool // volumes and initiators leave it
+	Mode       Mode
+	EvacuateTo string    // empty: any node
+	ModeSince  time.Time // when it was set to Mode
 }
 
 // Pool is the fill of one node's store, in bytes.
@@ -311,14 +316,29 @@ type Volume struct {
 	Load         load.Load // through all nodes, now
 	ServedBy     []string
 
+	Unit
+	Room      uint64 // bytes for new data in the fullest pool of its in-sync copies, as the owner knows it
+	Snapshots int
+	Content
+
+	Preferred string // the node that should own it; empty: none
+	Lineage   string // UUID, since it was promoted by force; empty: it never was
+
+	Guarantees
+}
+
+// Unit is a volume as the device servers see it.
+type Unit struct {
 	PhysicalBlock uint32   // bytes
 	ReadOnly      []string // the Hosts whose writes are refused
 	Paths         []Path
-	Room          uint64 // bytes for new data in the fullest pool of its in-sync copies, as the owner knows it
 	// Counts are the commands of all nodes since each of them started.
 	Counts       []ClassCount
 	Reservations *Reservations // nil: none
-	Snapshots    int
+}
+
+// Content says where a volume's content comes from, and where it is copied to.
+type Content struct {
 	Origin       string    // VOLUME@SNAPSHOT that it was cloned from, while that exists
 	Restoring    bool      // it is being rolled back to a snapshot
 	Filling      string    // the content with which it is being filled; empty: it is whole
@@ -326,10 +346,10 @@ type Volume struct {
 	Remote       string    // another cluster with a copy of it
 	RemoteCopy   bool      // it is a read-only copy of the volume in that cluster
 	RemoteNewest time.Time // the moment of the newest content that both have
+}
 
-	Preferred string // the node that should own it; empty: none
-	Lineage   string // UUID, since it was promoted by force; empty: it never was
-
+// Guarantees are what hosts can rely on with a volume.
+type Guarantees struct {
 	WritePolicy  WritePolicy
 	DurableAlone bool // the policy is mirrored-ram, and not in force while fewer than two copies are in sync
 	StrictReads  bool // reads are confirmed by all copies in sync
