@@ -1,67 +1,15 @@
 package api
 
 import (
-	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	v1 "github.com/twinsan/twinsan/api/v1"
 	"github.com/twinsan/twinsan/replication"
 	"github.com/twinsan/twinsan/server/status"
 	"github.com/twinsan/twinsan/vol"
 )
-
-// enum converts a word of package server to the value of an enum with that prefix. A word that the enum lacks becomes
-// its zero, "unspecified".
-func enum[E ~int32](values map[string]int32, prefix, word string) E {
-	return E(values[prefix+strings.ToUpper(word)])
-}
-
-// Word converts a value of an enum to the word of package server, which people and scripts also see; "unknown" for a
-// value that this program does not know.
-func Word(value interface{ String() string }, prefix string) string {
-	word, ok := strings.CutPrefix(value.String(), prefix)
-	if !ok || word == "UNSPECIFIED" {
-		return "unknown"
-	}
-	return strings.ToLower(word)
-}
-
-// Span returns a length of time as people write it: 24h, not 24h0m0s.
-func Span(d time.Duration) string {
-	text := d.String()
-	for _, zero := range []string{"m0s", "h0m"} {
-		if strings.HasSuffix(text, zero) {
-			text = text[:len(text)-2]
-		}
-	}
-	return text
-}
-
-func stamp(t time.Time) *timestamppb.Timestamp {
-	if t.IsZero() {
-		return nil
-	}
-	return timestamppb.New(t)
-}
-
-// Time returns the time of an optional timestamp: zero when absent.
-func Time(t *timestamppb.Timestamp) time.Time {
-	if t == nil {
-		return time.Time{}
-	}
-	return t.AsTime()
-}
-
-func each[A, B any](list []A, f func(*A) B) []B {
-	out := make([]B, len(list))
-	for i := range list {
-		out[i] = f(&list[i])
-	}
-	return out
-}
 
 func health(h status.Health) v1.Health {
 	return enum[v1.Health](v1.Health_value, "HEALTH_", string(h))

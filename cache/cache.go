@@ -78,16 +78,6 @@ func New(bytes int64) (*Cache, error) {
 	return c, nil
 }
 
-// mix spreads keys, which are handed out in sequence, over all 64 bits. It is
-// the finalizer of SplitMix64, a bijection: different keys stay different.
-func mix(key uint64) uint64 {
-	key ^= key >> 30
-	key *= 0xbf58476d1ce4e5b9
-	key ^= key >> 27
-	key *= 0x94d049bb133111eb
-	return key ^ key>>31
-}
-
 func (c *Cache) shard(h uint64) *shard {
 	return &c.shards[h>>c.shift] // a shift by 64 gives 0
 }

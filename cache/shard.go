@@ -265,3 +265,13 @@ func (s *shard) takeGhost(h uint64) bool {
 	g.when = s.ghostTime - uint32(len(s.ghosts)) - 1
 	return true
 }
+
+// mix spreads keys, which are handed out in sequence, over all 64 bits. It is
+// the finalizer of SplitMix64, a bijection: different keys stay different.
+func mix(key uint64) uint64 {
+	key ^= key >> 30
+	key *= 0xbf58476d1ce4e5b9
+	key ^= key >> 27
+	key *= 0x94d049bb133111eb
+	return key ^ key>>31
+}

@@ -128,13 +128,6 @@ func (c *Cluster) administrators(context.Context) []Finding {
 	return list
 }
 
-func expiry(left time.Duration) string {
-	if left <= 0 {
-		return "has expired"
-	}
-	return fmt.Sprintf("expires in %d days", int(left/(24*time.Hour)))
-}
-
 func (c *Cluster) portals(context.Context) []Finding {
 	var list []Finding
 	for _, n := range dataNodes(c.Status) {
@@ -146,10 +139,6 @@ func (c *Cluster) portals(context.Context) []Finding {
 		}
 	}
 	return list
-}
-
-func dataNodes(s *v1.Status) []*v1.Node {
-	return slices.DeleteFunc(slices.Clone(s.Nodes), func(n *v1.Node) bool { return n.Role != v1.Role_ROLE_DATA })
 }
 
 // slowFlush is the mean time of a flush from which on a disk has, most likely, no power-loss protection.

@@ -3,6 +3,7 @@ package doctor
 import (
 	"context"
 	"crypto/tls"
+	"fmt"
 	"net/http"
 	"time"
 
@@ -57,4 +58,11 @@ func (g *Greeting) judge(node string, now time.Time) Finding {
 			"its clock and the one here are %s apart", g.Ahead.Abs())
 	}
 	return found(OK, node, "", "its certificate is valid until %s, its clock is right", g.Expires.Format(time.DateOnly))
+}
+
+func expiry(left time.Duration) string {
+	if left <= 0 {
+		return "has expired"
+	}
+	return fmt.Sprintf("expires in %d days", int(left/(24*time.Hour)))
 }

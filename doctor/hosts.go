@@ -135,3 +135,7 @@ func outcome(v *v1.Volume, classes []string) (good bool, why string) {
 	}
 	return good, why
 }
+
+func dataNodes(s *v1.Status) []*v1.Node {
+	return slices.DeleteFunc(slices.Clone(s.Nodes), func(n *v1.Node) bool { return n.Role != v1.Role_ROLE_DATA })
+}

@@ -50,11 +50,6 @@ func (m *Machine) Examine(ctx context.Context) []Finding {
 	})
 }
 
-func (m *Machine) read(path string) (string, error) {
-	text, err := os.ReadFile(filepath.Join("/", m.Root, path))
-	return strings.TrimSpace(string(text)), err
-}
-
 func (m *Machine) clock(context.Context) []Finding {
 	state, err := unix.Adjtimex(&unix.Timex{}) // modes 0: it only reads
 	return []Finding{judgeClock(state, err)}

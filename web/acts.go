@@ -362,10 +362,3 @@ var accountActs = []*act{
 			return "The access token of " + v["token"] + " is withdrawn.", err
 		}},
 }
-
-func names(list []string) string {
-	if len(list) == 0 {
-		return "none"
-	}
-	return strings.Join(list, ", ")
-}

@@ -57,3 +57,10 @@ func word(value fmt.Stringer) string {
 	}
 	return "unknown"
 }
+
+func names(list []string) string {
+	if len(list) == 0 {
+		return "none"
+	}
+	return strings.Join(list, ", ")
+}

@@ -3,8 +3,6 @@ package web
 import (
 	"bytes"
 	"context"
-	"encoding/json"
-	"fmt"
 	"net/http"
 	"strings"
 	"time"
@@ -92,23 +90,4 @@ func (c *console) part(ctx context.Context, s *screen, name string, who visitor)
 	var out bytes.Buffer
 	err = templates[s.name].ExecuteTemplate(&out, "live", &page{screen: s, User: who.account, Data: data})
 	return out.Bytes(), err
-}
-
-// stream writes server-sent events. After an error it writes nothing more.
-type stream struct {
-	w   http.ResponseWriter
-	err error
-}
-
-func (s *stream) send(event string, data any) {
-	if s.err != nil {
-		return
-	}
-	var text []byte
-	if text, s.err = json.Marshal(data); s.err != nil {
-		return
-	}
-	if _, s.err = fmt.Fprintf(s.w, "event: %s\ndata: %s\n\n", event, text); s.err == nil {
-		s.err = http.NewResponseController(s.w).Flush()
-	}
 }

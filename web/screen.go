@@ -1,11 +1,8 @@
 package web
 
 import (
-	"bytes"
 	"context"
 	"crypto/rand"
-	"html/template"
-	"io/fs"
 	"net/http"
 	"path"
 	"strings"
@@ -71,32 +68,6 @@ type page struct {
 // May returns whether the user of the page may do an act.
 func (p *page) May(a *act) bool {
 	return p.User.Role == server.RoleAdministrator || p.User.Role == a.Role || a.Role == server.RoleViewer
-}
-
-var templates = func() map[string]*template.Template {
-	base := template.Must(template.New("").Funcs(functions).ParseFS(files, "templates/common/*.html"))
-	all := map[string]*template.Template{}
-	names, err := fs.Glob(files, "templates/*.html")
-	if err != nil {
-		panic(err)
-	}
-	for _, name := range names {
-		t := template.Must(template.Must(base.Clone()).ParseFS(files, name))
-		all[strings.TrimSuffix(path.Base(name), ".html")] = t
-	}
-	return all
-}()
-
-// render writes a page from its template.
-func render(w http.ResponseWriter, code int, name string, data any) {
-	var out bytes.Buffer
-	if err := templates[name].ExecuteTemplate(&out, "page", data); err != nil {
-		http.Error(w, "a bug in the console: "+err.Error(), http.StatusInternalServerError)
-		return
-	}
-	w.Header().Set("Content-Type", "text/html; charset=utf-8")
-	w.WriteHeader(code)
-	_, _ = w.Write(out.Bytes()) // an error means that the browser has gone
 }
 
 // show answers the request for a screen.

@@ -94,15 +94,6 @@ func Open(dir string, log hclog.Logger, to Reader, fatal func(error)) (*Store, r
 	return s, &snapshotStore{snaps, s}, nil
 }
 
-// SyncDir makes the names in a directory durable.
-func SyncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
-}
-
 // forgetOther empties a log that does not continue the newest snapshot: the node has received the state of another
 // history (Recover) and stopped before it emptied the log. Within one history terms never fall, and the log reaches at
 // least as far as the snapshots.
