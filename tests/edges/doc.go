@@ -1,3 +1,3 @@
-// Package edges holds the test of the house: which package of the project may
-// import which. It has no code of its own.
+// Package edges holds the tests of the house: which package of the project may
+// import which, and how large and tangled a package may be inside. It has no code of its own.
 package edges
