@@ -1,6 +1,6 @@
 // Package api is the one way to see and change a cluster: the gRPC services of
 // twinsan.v1 (api/v1/twinsan.proto). A service translates, authorises and
-// calls; what a call means is decided in package server.
+// calls; package server decides the meaning of a call.
 //
 // The types to know: [Server] listens on a unix socket for the local
 // administrator and, under mutual TLS, on TCP for remote administrators and the
@@ -19,7 +19,7 @@
 // inside the process; they take the same way, on behalf of its [Visitor]. Packages above make the HTTP answers:
 // api/rest for programs, web for people.
 //
-// Who may call what: on the socket, root and the user that the node runs as are administrators (SO_PEERCRED). On TCP a
+// Rights: on the socket, root and the user that the node runs as are administrators (SO_PEERCRED). On TCP a
 // certificate of the cluster's CA names the caller: twinsan://UUID/admin/NAME is an administrator,
 // twinsan://UUID/node/ID is a node and must be a member; a witness may only read. Over HTTP an access token or a
 // signed-in user has the rights of its role (rights.go).

@@ -45,8 +45,8 @@ func (c *Content) Ranges() (list []Range) {
 	return list
 }
 
-// ReadAt fills dst with the content from an offset on; both are multiples of 4096. What lies behind the end of the
-// backup is zero. lost are the parts of dst whose content is lost at the target.
+// ReadAt fills dst with the content from an offset on; both are multiples of 4096. Bytes behind the end of the backup
+// are zero. lost are the parts of dst whose content is lost at the target.
 func (c *Content) ReadAt(ctx context.Context, dst []byte, offset uint64) (lost []Range, err error) {
 	if offset%blockBytes != 0 || len(dst)%blockBytes != 0 {
 		return nil, fmt.Errorf("content is read in blocks of %d bytes, and not %d bytes at %d", blockBytes, len(dst),

@@ -46,16 +46,16 @@ func (r *Repository) parseHeader(b []byte, name string) (*packTable, error) {
 	return &t, err
 }
 
-// text returns one sealed text of a pack. where finds it in the table. A pack may be rewritten between the reads of its
-// table and of the text: then it is read once more.
-func (r *Repository) text(ctx context.Context, pack uint32, part int, where func(*packTable) extent) ([]byte, error) {
+// text returns one sealed text of a pack. locate finds it in the table. A pack may be rewritten between the reads of
+// its table and of the text: then it is read once more.
+func (r *Repository) text(ctx context.Context, pack uint32, part int, locate func(*packTable) extent) ([]byte, error) {
 	name := r.packs.id(pack).name()
 	for again := false; ; again = true {
 		t, err := r.table(ctx, pack)
 		if err != nil {
 			return nil, err
 		}
-		x := where(t)
+		x := locate(t)
 		if x.length == 0 {
 			err = ErrDamaged
 		} else {

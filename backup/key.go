@@ -14,7 +14,7 @@ import (
 	"github.com/twinsan/twinsan/dedup"
 )
 
-// Key encrypts everything at one target. Whoever has it can read the backups; without it nobody can.
+// Key encrypts everything at one target. The backups can be read with it, and only with it.
 type Key [32]byte
 
 // Part of the format, do not change.

@@ -14,8 +14,8 @@ import (
 //
 // It works in two steps, because backups that run elsewhere may just be using a block again that no backup needs. First
 // it lists the packs that it would remove (an object in avoidFolder); from then on no run uses them. It removes them
-// when all runs have ended that may not have seen the list: after some minutes, or in a later Prune. What a run has
-// used in the meantime stays. The list goes when everybody sees the removal.
+// when all runs have ended that may not have seen the list: after some minutes, or in a later Prune. Packs that a run
+// has used in the meantime stay. The list goes when everybody sees the removal.
 func (r *Repository) Prune(ctx context.Context) (freed uint64, err error) {
 	p, err := r.appear(ctx, pruneRuns, runRecord{What: "pruning"})
 	if err != nil {
@@ -109,7 +109,8 @@ func (c *cleaner) plan(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// What damaged lists may have is listed anew. carryOut removes only what no backup needs, of these packs too.
+	// The packs that damaged lists may name are listed anew. carryOut removes only what no backup needs, of these packs
+	// too.
 	c.lists = slices.DeleteFunc(c.lists, func(l *avoidList) bool {
 		if l.damaged {
 			c.damaged, waste = append(c.damaged, l.name), append(waste, l.Packs...)

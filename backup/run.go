@@ -102,8 +102,8 @@ func (p *presence) draw(folder string) {
 const (
 	// cleanupMax is how long one operation may take after the work has failed.
 	cleanupMax = 30 * time.Second
-	// partingMax is how long all of them may take when the process wants to end. What is not said to the target in time
-	// others find out by the age of the record.
+	// partingMax is how long all of them may take when the process wants to end. If the target is not told in time,
+	// other runs see the end by the age of the record.
 	partingMax = 3 * time.Second
 )
 
@@ -238,7 +238,7 @@ func (r *Repository) runs(ctx context.Context, folder, own string) (runs []seenR
 		if err != nil {
 			return nil, now, err
 		}
-		// What cannot be read counts as alive until it is old.
+		// A run whose record cannot be read counts as alive until the record is old.
 		if b, err = r.secrets.open(b, o.Name, 0); err == nil {
 			err = json.Unmarshal(b, &run.record)
 		}

@@ -17,7 +17,7 @@ type Store interface {
 	// List calls each for every object in a folder and the folders in it. The folder is empty or ends with "/". The
 	// order is open. Only without an error has each seen everything.
 	List(ctx context.Context, folder string, each func(Object) error) error
-	// Delete removes an object. One that does not exist is no error.
+	// Delete removes an object. A missing object is no error.
 	Delete(ctx context.Context, name string) error
 }
 

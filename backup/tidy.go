@@ -31,7 +31,8 @@ func (t *tidying) do(ctx context.Context) error {
 		}
 	}
 	t.runs()
-	// What explains packs stays as long as they do, and what explains a missing backup as long as others know it.
+	// An object that explains packs stays as long as they do. An object that explains a missing backup stays as long as
+	// others know that backup.
 	t.there = map[packID]bool{}
 	err := t.r.store.List(ctx, packFolder, func(o Object) error {
 		if id, ok := parsePackName(o.Name); ok {

@@ -228,8 +228,8 @@ func (v *verification) segment(u *usage, t *packTable, object []byte, pack uint3
 	return err
 }
 
-// leaveMarks leaves word of damaged packs for later runs, and which backups suffer. What an earlier Verify has found
-// out about backups that this one has not read stays.
+// leaveMarks leaves word of damaged packs for later runs, and which backups suffer. Findings of an earlier Verify stay
+// for the backups that this one has not read.
 func (v *verification) leaveMarks(ctx context.Context) error {
 	if len(v.bad)+len(v.segments)+len(v.whole) == 0 {
 		return nil

@@ -77,7 +77,7 @@ type openSegment struct {
 const slotsRoom = 8
 
 // Begin begins a backup. With since, an earlier backup of the volume, only what has changed after it is written;
-// without, the whole content, and ranges that are left out are zeros. What an interrupted run has sent is used.
+// without, the whole content, and ranges that are left out are zeros. Packs that an interrupted run has sent are used.
 // The context ends the whole run.
 func (r *Repository) Begin(ctx context.Context, head Head, since *Backup) (*Writer, error) {
 	if head.VolumeID == "" || head.Size == 0 {
@@ -235,14 +235,14 @@ func (w *Writer) blocks(at uint64, data []byte) error {
 		n := min(len(data), len(prints)*blockBytes)
 		w.reducer.Fingerprints(&prints, data[:n])
 		for i := range n / blockBytes {
-			where := place{}
+			stored := place{}
 			if prints[i] != (dedup.Fingerprint{}) { // else it is zero
 				var err error
-				if where, err = w.block(data[i*blockBytes:][:blockBytes], print(prints[i][:printBytes])); err != nil {
+				if stored, err = w.block(data[i*blockBytes:][:blockBytes], print(prints[i][:printBytes])); err != nil {
 					return err
 				}
 			}
-			if err := w.add(at, 1, where); err != nil {
+			if err := w.add(at, 1, stored); err != nil {
 				return err
 			}
 			at++
@@ -311,14 +311,14 @@ func (w *Writer) finishSegment() {
 }
 
 // add notes where blocks of one section are.
-func (w *Writer) add(at uint64, blocks uint32, where place) error {
+func (w *Writer) add(at uint64, blocks uint32, stored place) error {
 	if number := at / w.per; number != w.number {
 		if err := w.finishSection(); err != nil {
 			return err
 		}
 		w.number = number
 	}
-	w.runs = addRun(w.runs, run{uint32(at % w.per), blocks, where})
+	w.runs = addRun(w.runs, run{uint32(at % w.per), blocks, stored})
 	return nil
 }
 
@@ -509,7 +509,7 @@ func (w *Writer) commit() error {
 		return errors.Join(err, w.r.store.Delete(after, name))
 	}
 	for _, run := range w.presence.dead {
-		// What this backup has not used of them can go. If this fails, the records expire.
+		// Their packs can go, unless this backup has used them. If this fails, the records expire.
 		if w.r.end(w.ctx, run.id) == nil {
 			w.r.store.Delete(w.ctx, run.name)
 		}

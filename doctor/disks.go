@@ -132,7 +132,7 @@ func poolSize(paths []string, size vol.Size) vol.Size {
 	return all
 }
 
-// smartMax is how long a disk may take to tell its health. One that fails may take minutes.
+// smartMax is how long a disk may take to tell its health. A failing disk may take minutes.
 const smartMax = 10 * time.Second
 
 // wear asks smartctl for the health of the disks.

@@ -18,7 +18,7 @@ import (
 
 // Machine is the machine on which the program runs, and the node that it is or shall become.
 type Machine struct {
-	// Config has the settings of the node. Before "init" it may lack addresses and devices: what is missing is not
+	// Config has the settings of the node. Before "init" it may lack addresses and devices: a missing setting is not
 	// checked, and without devices the free disks are listed.
 	Config *config.Config
 	// Witness: the machine needs no disks.

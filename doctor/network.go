@@ -20,7 +20,7 @@ import (
 // place is an address where the node listens.
 type place struct{ use, address string }
 
-// places returns the addresses of the node's file. Those that are not known yet are left out.
+// places returns the addresses of the node's file. It leaves out addresses that are not known yet.
 func places(c *config.Config) []place {
 	all := []place{{"sync", c.Sync.Address}}
 	if c.Management.Address != c.Sync.Address {

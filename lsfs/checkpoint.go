@@ -205,8 +205,7 @@ func (c *checkpointer) writeCuts() {
 			}
 			c.writeCut()
 		case <-tick.C:
-			// While no segment is freed, checkpoints only take space. Those that the length of the log requires are
-			// enough.
+			// While no segment is freed, checkpoints only take space. The length of the log asks for enough of them.
 			cuts, _ := c.numbers()
 			if t.due(cuts, c.bytes.Load()) && c.changed.Load() && !(s.doubts.low.Load() && c.room.short()) {
 				c.mu.Lock()

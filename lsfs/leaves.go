@@ -8,8 +8,8 @@ import (
 )
 
 // unshare makes the words of [start, end) changeable. Shared pages above them are copied. A shared leaf that lies
-// wholly inside the range leaves the map, because all its words are about to be replaced. One that lies there in part
-// is replaced by a copy. fill says that the caller will make leaves where there are none.
+// wholly inside the range leaves the map, because all its words are about to be replaced. A shared leaf that lies there
+// in part is replaced by a copy. fill says that the caller will make leaves where there are none.
 func (s *state) unshare(v *Volume, start, end uint64, fill bool) {
 	if s.pg.SharedPages() == 0 && !s.gaps.tolerant {
 		return

@@ -157,7 +157,7 @@ func (s *Store) Scrub() ScrubStatus { return s.rooms().scrub.status(core{s}.lost
 // Without a catalogue it does nothing.
 func (s *Store) StartMerge() { s.rooms().merger.start() }
 
-// StopMerge ends the pass that is running or was asked for, between two of its steps. What it has merged stays merged,
+// StopMerge ends the pass that is running or was asked for, between two of its steps. Merged blocks stay merged,
 // and the next pass continues from there. StopMerge does not wait.
 func (s *Store) StopMerge() { s.rooms().merger.stop() }
 

@@ -44,7 +44,7 @@ const (
 )
 
 const (
-	// notesEvery is how often lists are noted down. What changes in between is compared chunk by chunk if the process
+	// notesEvery is how often lists are noted down. Chunks that change in between are compared if the process
 	// is killed.
 	notesEvery = 200 * time.Millisecond
 	// notesAgain is the pause after a failure. All lists are then noted down anew, and the operations of a volume wait

@@ -11,8 +11,8 @@ import (
 )
 
 // fenced is a volume that takes requests until it is fenced again. A node that fills a volume may be suspended while
-// another one goes on, and a host begins to use the volume; what the first node still writes afterwards must have no
-// effect. No clock can tell a node that it was suspended. So a node that fills a volume
+// another one goes on, and a host begins to use the volume; later writes of the first node must have no effect. No
+// clock can tell a node that it was suspended. So a node that fills a volume
 //
 //  1. fences it,
 //  2. asks the quorum whether the volume is still its to fill,

@@ -8,7 +8,7 @@ import (
 )
 
 // Initiator names and CHAP users end up in commands, tables and logs. New ones are checked here,
-// before they are stored; what was stored earlier goes on working, and is escaped where it is shown.
+// before they are stored; a name that was stored earlier goes on working, and is escaped where it is shown.
 
 // maxInitiatorName is what RFC 7143 section 4.2.7.1 allows, in bytes.
 const maxInitiatorName = 223

@@ -20,7 +20,7 @@ import (
 const (
 	// replicatorEvery is how often a node looks which volumes are due.
 	replicatorEvery = time.Second
-	// replicationsAtOnce bounds the groups that one node sends at the same time. Those that are sent for the first
+	// replicationsAtOnce bounds the groups that one node sends at the same time. Groups that are sent for the first
 	// time may take days, so they get firstAtOnce of these places at most. Groups that change their side need no place:
 	// hosts wait for them.
 	replicationsAtOnce, firstAtOnce = 4, 2

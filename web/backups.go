@@ -14,7 +14,8 @@ import (
 	"github.com/twinsan/twinsan/server"
 )
 
-// backupsData is what the cluster has recorded of backups. No target is asked: one that hangs would hold up the page.
+// backupsData is what the cluster has recorded of backups. No target is asked: a target that hangs would hold up the
+// page.
 type backupsData struct {
 	Targets []*v1.BackupTarget
 	Volumes []*v1.SavedVolume

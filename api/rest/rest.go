@@ -2,8 +2,8 @@
 // api/v1/rest.yaml; "make gen" makes the rest of this package from it and from the same .proto files as gRPC.
 //
 // The type to know is [New]'s handler. A request becomes a call over the connection that it was given, in the name of
-// the visitor of the request, so rights, logs and limits are those of gRPC. Errors are [v1.Error] (error.go); what
-// gRPC streams comes as server-sent events, or as lines of JSON (stream.go).
+// the visitor of the request, so rights, logs and limits are those of gRPC. Errors are [v1.Error] (error.go); a stream
+// of gRPC comes as server-sent events, or as lines of JSON (stream.go).
 package rest
 
 import (

@@ -43,9 +43,9 @@ func (a volumeCommands) promote() *cobra.Command {
 		Long: `Use an outdated copy of a volume after all current ones are lost for good. Everything
 that hosts wrote since that copy fell out of sync is lost. Current copies are
 discarded if their nodes come back, and never merged. Switch those machines off
-first: one that is only cut off may still serve hosts. Refused while a current copy is
-on a node that answers. You have to type the name of the volume; the event log keeps a
-record. Without a quorum, run "twinsan cluster recover" first.`,
+first: a machine that is only cut off may still serve hosts. Refused while a current
+copy is on a node that answers. You have to type the name of the volume; the event log
+keeps a record. Without a quorum, run "twinsan cluster recover" first.`,
 		RunE: func(c *cobra.Command, args []string) error {
 			if node == "" {
 				return usage("--node NODE is missing: which copy?\n  see: twinsan volume show %s", args[0])

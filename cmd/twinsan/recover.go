@@ -41,7 +41,7 @@ func (a clusterCommands) recover() *cobra.Command {
 		Args: arguments(),
 		Long: `Continue with this node alone after the quorum of the cluster is lost for good: the
 preferred node is dead, or two of three voters. Run it on a surviving data node while
-its service is stopped. Switch the lost nodes off first: one that still runs serves
+its service is stopped. Switch the lost nodes off first: a node that still runs serves
 its hosts from its own copies, and their writes are lost. Refused while a majority is
 left, or while a node that counts as lost answers. Afterwards: start the service, look
 at "twinsan status", promote volumes without a current copy, and remove the lost nodes.`,

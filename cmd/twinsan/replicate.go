@@ -326,7 +326,7 @@ func (a replicationCommands) failOver() *cobra.Command {
 	c := &cobra.Command{
 		Use: "failover VOLUME", Short: "Take over from a cluster that is lost", Args: arguments("VOLUME"),
 		Long: `Use the copies here because the other cluster is lost. They go back to the last complete
-content that has arrived; what hosts wrote after it is lost, and the command says how
+content that has arrived; later writes of hosts are lost, and the command says how
 much before it asks. Make sure that no host uses the volumes in the other cluster: this
 one cannot know. If that cluster works, "twinsan replicate switch" there loses nothing.`,
 		RunE: func(c *cobra.Command, args []string) error {
@@ -351,7 +351,7 @@ func loss(r *replicationView) string {
 	if r.Lag < 0 {
 		after = "after that moment, by the clock there, which is ahead of this one,"
 	}
-	return fmt.Sprintf("Volumes %s take over with the content of %s. What hosts wrote in %s %s is lost.\n"+
+	return fmt.Sprintf("Volumes %s take over with the content of %s. The writes of hosts in %s %s are lost.\n"+
 		"Switch that cluster off, or take the volumes away from its hosts.", list(r.Volumes), since(r.Newest), r.Remote,
 		after)
 }
@@ -362,11 +362,11 @@ func (a replicationCommands) reverse() *cobra.Command {
 		Use: "reverse VOLUME", Short: "Send the volumes back to the cluster from which they came",
 		Args: arguments("VOLUME"),
 		Long: `Send the volumes here to the other cluster after a failover: it gets the copies from now
-on. Only what has changed since the last common snapshot is sent. What its own hosts
-wrote after that is lost, except in a snapshot there (before-term-N).`,
+on. Only what has changed since the last common snapshot is sent. Later writes of its own
+hosts are lost, except in a snapshot there (before-term-N).`,
 		RunE: func(c *cobra.Command, args []string) error {
 			return a.turn(c, args[0], v1.ReplicationTurn_REPLICATION_TURN_REVERSE, k, func(r *replicationView) string {
-				return fmt.Sprintf("Volumes %s in %s become copies of those here. What hosts wrote there since %s "+
+				return fmt.Sprintf("Volumes %s in %s become copies of those here. Data written there since %s "+
 					"stays only in a snapshot.", list(r.Volumes), r.Remote, since(r.Newest))
 			}, func(r *replicationView) string {
 				return "twinsan replicate list; to go back: twinsan replicate switch " + r.Volumes[0]

@@ -28,7 +28,7 @@ type FormatConfig struct {
 	// SegmentBytes is a power of two from 256 KiB to 16 MiB. Default 16 MiB, less
 	// where the pool would have fewer than 256 segments.
 	SegmentBytes uint32
-	// Force formats devices that are not empty. What was on them is lost.
+	// Force formats devices that are not empty. Their content is lost.
 	Force bool
 	// OpenDevice opens a device. Default: device.Open.
 	OpenDevice func(path string) (device.Device, error)

@@ -13,8 +13,8 @@
 // # The store above
 //
 // Membership asks the store on the disks through the interface Store: for a moment between two commits, for a
-// checkpoint, and whether the data would fit. It wakes the store when there is more room or a disk to empty. What is on
-// a disk is moved by the store, which then calls Membership.Emptied.
+// checkpoint, and whether the data would fit. It wakes the store when there is more room or a disk to empty. The store
+// moves a disk's data, and then calls Membership.Emptied.
 //
 // # Locks
 //

@@ -141,7 +141,7 @@ func sizeOf(m *format.Member, sb *format.Superblock) int64 {
 	return format.SuperblockArea + int64(m.Segments)*int64(sb.SegmentBytes)
 }
 
-// joined is the state in which a disk is opened. One that was joining has joined: its superblocks are written.
+// joined is the state in which a disk is opened. A disk that was joining has joined: its superblocks are written.
 func joined(s format.MemberState) format.MemberState {
 	if s == format.MemberJoining {
 		return format.MemberActive

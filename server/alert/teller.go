@@ -158,7 +158,7 @@ func (t *Teller) serve(ctx context.Context, state *cluster.State, r *cluster.Ale
 			reports = append(reports, x)
 		}
 	}
-	// What has arrived is recorded even if the node stops now, so that the next one does not send it again.
+	// Delivered alerts are recorded even if the node stops now, so that the next node does not send them again.
 	record, cancel := context.WithTimeout(context.WithoutCancel(ctx), recordMax)
 	defer cancel()
 	for len(reports) > 0 {

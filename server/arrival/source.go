@@ -192,7 +192,7 @@ func (s *source) bring(number uint64, asked bool) *fetch {
 	return f
 }
 
-// fetch brings a chunk. One that nobody has asked for may have come already.
+// fetch brings a chunk. A chunk that nobody has asked for may have come already.
 func (s *source) fetch(number uint64, f *fetch, asked bool) {
 	ctx, cancel := context.WithTimeout(s.node.Ctx, patience)
 	defer cancel()

@@ -121,7 +121,7 @@ func (r *Room) VerifyBackup(ctx context.Context, f Filter, progress func(b *Save
 	if err != nil {
 		return err
 	}
-	// What a schedule deletes meanwhile must not look like damage.
+	// A backup that a schedule deletes meanwhile must not look like damage.
 	name := "verify " + uuid.NewString()
 	if err := repository.Reserve(ctx, name, b.ID); err == nil {
 		defer func() {

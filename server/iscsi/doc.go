@@ -24,8 +24,8 @@
 // call, calls DeviceServer.Kick, and reads again (beforeWait, fill). Completions on
 // other goroutines append their response under the connection's mutex; the goroutine that
 // completed a batch calls Target.Send, which writes once per connection. While
-// the reader is awake completions leave the write to it. What a socket does not
-// take at once is left to a goroutine with a deadline (sendRest).
+// the reader is awake completions leave the write to it. Output that a socket does not take at once is left to a
+// goroutine with a deadline (sendRest).
 //
 // # Emptying a node
 //

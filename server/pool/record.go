@@ -93,8 +93,8 @@ type keeper struct {
 func (k *keeper) persist(generation uint64, devices []disks.Info) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	// Given-up devices stay in Forget. That has no effect once they have left the list of devices. One that is in use
-	// again has come back in time: when it is missing next, the pool must not open without it.
+	// Given-up devices stay in Forget. That has no effect once they have left the list of devices. A device that is in
+	// use again has come back in time: when it is missing next, the pool must not open without it.
 	now := Record{Version: 2, Pool: k.last.Pool, Generation: generation, Forget: slices.Clone(k.last.Forget)}
 	now.Forget = slices.DeleteFunc(now.Forget, func(id string) bool {
 		return slices.ContainsFunc(devices, func(d disks.Info) bool {

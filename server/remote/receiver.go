@@ -376,7 +376,7 @@ func (rc *Receiver) dropEarly(ctx context.Context, id uuid.UUID, arrived func(*S
 			return nil, err
 		}
 		next := r.Edit()
-		moment, next.Next = r.Next, cluster.Point{} // what the relation does not name is dropped
+		moment, next.Next = r.Next, cluster.Point{} // snapshots that the relation does not name are dropped
 		next.Turn++
 		return &Change{Relation: *next}, nil
 	})

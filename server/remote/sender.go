@@ -271,7 +271,7 @@ func (sd *Sender) next(ctx context.Context, id uuid.UUID, there *Standing) (
 	if err != nil || mine == nil {
 		return state, r, err
 	}
-	if mine.Role == cluster.RelationYields { // what hosts wrote last must be in it
+	if mine.Role == cluster.RelationYields { // the last writes of hosts must be in it
 		if err := sd.Volumes.Settled(ctx); err != nil {
 			return nil, nil, err
 		}

@@ -105,8 +105,8 @@ func (sd *Sender) keep(ctx context.Context, id uuid.UUID) error {
 	return sd.meet(ctx, state, r, there)
 }
 
-// Reverse has the other cluster keep the copies from now on, whichever has taken over. What its hosts have written
-// since is lost, except in a snapshot there.
+// Reverse has the other cluster keep the copies from now on, whichever has taken over. Later writes of its hosts are
+// lost, except in a snapshot there.
 func (sd *Sender) Reverse(ctx context.Context, id uuid.UUID) error {
 	state, err := sd.Record.Sync(ctx)
 	if err != nil {

@@ -26,8 +26,8 @@ const (
 	// patience is how long a write is repeated while the volume has no owner.
 	patience = time.Minute
 	pause    = 100 * time.Millisecond
-	// farewell is how long a request may take after the end of the call. One that waits for a quorum may never end by
-	// itself, and would keep a node from stopping.
+	// farewell is how long a request may take after the end of the call. A request that waits for a quorum may never
+	// end by itself, and would keep a node from stopping.
 	farewell = 5 * time.Second
 	// extentsMost is how many runs of a volume are asked for at once.
 	extentsMost = 1024

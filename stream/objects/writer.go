@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	// objectBytes is where an object ends. What a resumed export sends again is less than this for each object that
+	// objectBytes is where an object ends. A resumed export sends less than this again for each object that
 	// was on its way.
 	objectBytes = 16 << 20
 	// objectMax is the most that a reader takes for one.

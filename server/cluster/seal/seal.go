@@ -14,10 +14,9 @@ import (
 // Secret is a secret under AES-256-GCM with the cluster's seal key: a random 96-bit nonce and the ciphertext with its
 // tag. The purpose is authenticated too, so that one secret cannot replace another.
 //
-// What this protects: raft logs, snapshots, backups of the state and everything that a witness holds contain
-// ciphertexts only. What it does not protect: the seal key lies in the file seal.key (mode 0600) of each data node,
-// beside the state. Root on such a node can read all secrets. A joining data node gets the key inside the TLS
-// connection that the token authenticates; a witness never gets it.
+// Raft logs, snapshots, backups of the state and everything that a witness holds contain ciphertexts only. Root on a
+// data node can read all secrets: the seal key lies beside the state, in the file seal.key (mode 0600). A joining data
+// node gets the key inside the TLS connection that the token authenticates; a witness never gets it.
 //
 // With a key from a rotation, the ID of the key stands in front of the nonce, so that a reader with two keys knows
 // which one opens a secret. With the first key of a cluster it does so once a rotation has begun.

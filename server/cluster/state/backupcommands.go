@@ -50,7 +50,7 @@ func (x *SetBackupTarget) apply(e *edit) Result {
 	what := "added"
 	if !x.New {
 		what = "changed"
-		// What has failed there may work now.
+		// Jobs that have failed there may work now.
 		e.eachJob(func(j *BackupJob) bool { return j.Target == t.Name }, func(j *BackupJob) { j.Retry = time.Time{} })
 	}
 	e.event(Info, "backup-target-"+what, "the target %s for backups was %s: %s", t.Name, what,
@@ -487,8 +487,8 @@ func (e *edit) dropSaved(drop func(*SavedVolume) bool) {
 	e.s.SavedVolumes = without(e.s.SavedVolumes, drop)
 }
 
-// dropBase deletes a snapshot that was taken for backups. One that was ever locked, or is used for something else,
-// stays as if an administrator had taken it: a clock that is ahead must not end a lock.
+// dropBase deletes a snapshot that was taken for backups. A snapshot that was ever locked, or is used for something
+// else, stays as if an administrator had taken it: a clock that is ahead must not end a lock.
 func (e *edit) dropBase(id vol.ID) {
 	s := e.s.Snapshot(id)
 	if s == nil || !s.LockedUntil.IsZero() || e.mayDrop(s).Code != CodeOK {

@@ -100,10 +100,10 @@ func (e *edit) begin(o Operation) uint64 {
 	return o.ID
 }
 
-// endOperations ends every running operation for which the function returns true.
-func (e *edit) endOperations(which func(*Operation) bool, as OperationState, why string) {
+// endOperations ends every running operation for which match returns true.
+func (e *edit) endOperations(match func(*Operation) bool, as OperationState, why string) {
 	for _, o := range e.s.Operations {
-		if !o.Running() || !which(o) {
+		if !o.Running() || !match(o) {
 			continue
 		}
 		w := *o

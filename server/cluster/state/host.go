@@ -37,7 +37,7 @@ type DiscoveryMode uint8
 const (
 	// DiscoveryAsHost: as for a login, by the CHAP credentials of the host.
 	DiscoveryAsHost DiscoveryMode = 0
-	// DiscoveryOpen: not at all. What they are told is no secret.
+	// DiscoveryOpen: not at all. The answer is no secret.
 	DiscoveryOpen DiscoveryMode = 1
 	// DiscoveryCHAP: by one CHAP user for the whole cluster.
 	DiscoveryCHAP DiscoveryMode = 2

@@ -23,8 +23,8 @@ func (x *CreateVolume) apply(e *edit) Result {
 	return x.create(e, x.Copies == 1, func() replication.Record { return place(e.s, x.UUID, int(x.Copies), x.Away) })
 }
 
-// create makes a volume. single: it is to have one copy. where chooses its first nodes.
-func (x *CreateVolume) create(e *edit, single bool, where func() replication.Record) Result {
+// create makes a volume. single: it is to have one copy. choose finds its first nodes.
+func (x *CreateVolume) create(e *edit, single bool, choose func() replication.Record) Result {
 	s := e.s
 	switch {
 	case !ValidName(x.Name):
@@ -64,7 +64,7 @@ func (x *CreateVolume) create(e *edit, single bool, where func() replication.Rec
 	if r.Code != CodeOK {
 		return r
 	}
-	rec := where()
+	rec := choose()
 	rec.Volume = s.nextVolume
 	rec.SizeBytes = x.SizeBytes
 	rec.Epoch = 1
