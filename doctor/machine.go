@@ -67,7 +67,7 @@ func judgeClock(state int, err error) Finding {
 	return found(OK, "", "", "set by a time service")
 }
 
-// gibibyte is the RAM for metadata that a TiB of unique data takes at full speed.
+// gibibyte is the RAM for metadata that is recommended for a TiB of unique data.
 const gibibyte = vol.Size(1 << 30)
 
 func (m *Machine) memory(context.Context) []Finding {
@@ -97,7 +97,7 @@ func (m *Machine) memory(context.Context) []Finding {
 	if full := size / 1024; full > metadata {
 		return []Finding{found(Advice, "",
 			"when the pool fills: metadata-ram = \""+full.String()+"\" in the node's file",
-			"%s of metadata-ram is full speed for %s of unique data, and the disks have %s", metadata, metadata*1024,
+			"%s of metadata-ram is enough for %s of unique data, and the disks have %s", metadata, metadata*1024,
 			size)}
 	}
 	return []Finding{found(OK, "", "", "%s, of which the node takes %s for cache and metadata", total, wants)}

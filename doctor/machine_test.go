@@ -58,7 +58,7 @@ func TestMemory(t *testing.T) {
 	expect(t, "large cache in use", m.memory(t.Context()), "ok: 10 GiB")
 	m.Running, m.Config.Store.Cache = false, 1<<30
 	m.Config.Store.Devices, m.Config.Store.DeviceSize = []string{filepath.Join(m.Root, "d")}, 4<<40
-	expect(t, "large disk", m.memory(t.Context()), "advice: full speed for 1 TiB of unique data, and the disks have 4 TiB")
+	expect(t, "large disk", m.memory(t.Context()), "advice: enough for 1 TiB of unique data, and the disks have 4 TiB")
 	m.Root = filepath.Join(m.Root, "nowhere")
 	expect(t, "unknown", m.memory(t.Context()), "unknown: no such file")
 }

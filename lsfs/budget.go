@@ -85,7 +85,7 @@ func (s *Store) keepBudget(reserved int64) {
 	frames := s.cfg.MetadataBytes - over
 	if frames < framesMin {
 		s.outgrown = fmt.Errorf("the page directory and the index take %d MiB of the %d MiB for metadata: give it %d "+
-			"MiB, and for full speed 1 GiB for each TiB of unique data",
+			"MiB at least, and better 1 GiB for each TiB of unique data",
 			(s.fixedBytes()+s.cfg.IndexBytes)>>20, s.cfg.MetadataRAM>>20, (s.fixedBytes()*2+s.cfg.IndexBytes)>>20)
 		frames = framesMin
 	}
