@@ -336,7 +336,7 @@ func (a *authority) adminDir(t *testing.T, uri string) string {
 	return dir
 }
 
-// Who may do what over the network, by the identity in the certificate.
+// The identity in the certificate decides the rights over the network.
 func TestAuthorisation(t *testing.T) {
 	ca, stranger := newAuthority(t), newAuthority(t)
 	b := apitest.New()

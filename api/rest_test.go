@@ -116,7 +116,7 @@ func TestRESTBackups(t *testing.T) {
 	}
 }
 
-// What a client can do wrong has a clear answer, and changes nothing.
+// Each mistake of a client has a clear answer, and changes nothing.
 func TestRESTRefuses(t *testing.T) {
 	ca, b := newAuthority(t), apitest.New()
 	address := ca.serve(t, b, 1)

@@ -22,7 +22,7 @@ import (
 	nodestatus "github.com/twinsan/twinsan/server/status"
 )
 
-// What a witness may call. Data nodes and administrators may call everything; nobody else may call anything.
+// The calls that a witness may make. Data nodes and administrators may call everything; nobody else may call anything.
 const witnessMay = `
 Accounts/ListAccessTokens
 Accounts/ListUsers
@@ -59,7 +59,7 @@ Volumes/ListDeletedVolumes
 Volumes/ListVolumes
 `
 
-// What an operator may call besides.
+// The further calls of an operator.
 const operatorMay = `
 Backups/RestoreBackup
 Backups/RunBackup
@@ -99,7 +99,7 @@ Volumes/RestoreVolume
 Volumes/SetVolume
 `
 
-// What every account may call besides: the password in the request decides.
+// The further calls of every account: the password in the request decides.
 const accountMay = `
 Accounts/ChangePassword
 `

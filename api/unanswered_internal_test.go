@@ -10,7 +10,7 @@ import (
 	"github.com/twinsan/twinsan/server"
 )
 
-// What another cluster answers is read by people: they need the reason, not the words of gRPC.
+// People read the answers of another cluster: they need the reason, not the words of gRPC.
 func TestAnswered(t *testing.T) {
 	const next = "\n  make one there: twinsan token create NAME --role operator; then here: twinsan remote add, or remote " +
 		"set --token"

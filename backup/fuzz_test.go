@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// What a target gives out is authenticated before it is parsed, except for headers. The parsers take anything all the
+// Objects from a target are authenticated before they are parsed, except for headers. The parsers take anything all the
 // same: a key may be in wrong hands, and a version of this program may write nonsense.
 func FuzzParsers(f *testing.F) {
 	list := &packs{numbers: map[packID]uint32{}}

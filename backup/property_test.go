@@ -243,7 +243,7 @@ func (w *world) begin() {
 	}
 	var err error
 	if rapid.IntRange(0, 3).Draw(w.t, "take over") == 0 {
-		// Whoever had the volume is believed to be dead, and may live.
+		// The node that had the volume is believed to be dead, and may live.
 		r.TakeOver(context.Background(), fmt.Sprint(volume))
 	}
 	if run.w, err = r.Begin(context.Background(), Head{Volume: "v", VolumeID: fmt.Sprint(run.volume),

@@ -26,7 +26,7 @@ var (
 	// ErrBusy: another process writes backups of the volume, or prunes.
 	ErrBusy = errors.New("another run is under way")
 	// ErrExpired: others took a run for dead, because it gave no sign of life for some minutes.
-	ErrExpired = errors.New("the backup was interrupted for too long: repeat it, and what was sent is used")
+	ErrExpired = errors.New("the backup was interrupted for too long: repeat it; it uses the data that was sent")
 )
 
 // runRecord is an object that says that a run is under way. It is written again and again; its age, by the clock of the

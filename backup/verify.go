@@ -217,7 +217,7 @@ func (v *verification) segment(u *usage, t *packTable, object []byte, pack uint3
 		return ErrDamaged
 	}
 	if s.kind != segmentData {
-		return nil // what refers to it has parsed it
+		return nil // it was parsed with the object that refers to it
 	}
 	c, err := parseContent(text)
 	for slot := 0; slot < segmentBlocks && err == nil; slot++ {

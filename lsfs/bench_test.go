@@ -148,7 +148,7 @@ func BenchmarkWanted(b *testing.B) {
 }
 
 // BenchmarkStream is a reader that goes through a volume in order, with so many commands
-// in flight, with and without reading ahead. What it reads is not in the cache before.
+// in flight, with and without reading ahead. The blocks are not in the cache before.
 func BenchmarkStream(b *testing.B) {
 	const blocks = 128 << 10 // 512 MiB
 	path := filepath.Join(b.TempDir(), "disk")

@@ -282,7 +282,7 @@ func (l *lane) workload(number int, x *explored) error {
 		} else {
 			unsynced = l.sync(unsynced, e.Unit)
 		}
-		// What was acknowledged before the next event must be there already; what was issued later cannot.
+		// Operations acknowledged before the next event must be there already; those issued later cannot.
 		acked, issued := end[0], e.Stamp[1]
 		if i+1 < len(events) {
 			acked = events[i+1].Stamp[0]

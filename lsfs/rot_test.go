@@ -267,7 +267,7 @@ func (r *rotStore) items(n uint32) []item {
 // superblocks, headers of commits, map and identity pages, directory, root, parity and
 // blocks. Each that hits something in use is found by scrub and repaired, from a peer
 // that gives blocks by their fingerprints, from parity or from copies; a read that
-// meets it first says so and never returns it. One that hits nothing changes nothing.
+// meets it first says so and never returns it. A flip that hits nothing changes nothing.
 func TestRot(t *testing.T) {
 	oneClient(t)
 	t.Parallel()

@@ -221,8 +221,8 @@ func TestScrubCorrectsCounters(t *testing.T) {
 	}
 }
 
-// TestScrubAfterPowerCut cuts the power while checkpoints are written. What they leave half written in
-// segments that hold older pages is no damage.
+// TestScrubAfterPowerCut cuts the power while checkpoints are written. Their half-written commits in // segments that
+// hold older pages are no damage.
 func TestScrubAfterPowerCut(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, 3, 24<<20)
@@ -592,7 +592,7 @@ func TestDump(t *testing.T) {
 }
 
 // TestRemnantIsOverwritten: a commit that is not whole stands in a segment that is written anew before the scrub looks
-// whether anything of it counts. What stands there now is no damage.
+// whether anything of it counts. The new content of the segment is no damage.
 func TestRemnantIsOverwritten(t *testing.T) {
 	ctx := context.Background()
 	r := newRig(t, 1, 16<<20)

@@ -339,7 +339,7 @@ func TestUnreadableShared(t *testing.T) {
 	}, 23, 39, 55)
 }
 
-// TestUnreadableGone damages the leaf of a map that is in RAM. What it leads to is given back or replaced, other
+// TestUnreadableGone damages the leaf of a map that is in RAM. Its blocks are given back or replaced, other
 // blocks get their identities, and the power goes: the start does without the leaf.
 func TestUnreadableGone(t *testing.T) {
 	oneClient(t)

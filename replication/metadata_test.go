@@ -95,7 +95,7 @@ func TestMetadataGone(t *testing.T) {
 	}
 }
 
-// diskPair starts two nodes with a volume in sync. What is on their disks stays when they stop.
+// diskPair starts two nodes with a volume in sync. Their disks keep their content when they stop.
 func diskPair(t *testing.T, size uint64) (b *bench, disks []*devicetest.Disk, start func(NodeID) *testNode, a, c *testNode) {
 	b = newBench(t)
 	disks, start, _ = b.onDisks(2)

@@ -55,7 +55,8 @@ func TestMissedBlocks(t *testing.T) {
 	}
 }
 
-// TestMissedAfterFill (Y11): a list begins with operations that the replica has had. What only they changed is not sent.
+// TestMissedAfterFill (Y11): a list begins with operations that the replica has had. Blocks that only they changed are
+// not sent.
 func TestMissedAfterFill(t *testing.T) {
 	t.Parallel()
 	const size = 32 << 20

@@ -28,7 +28,7 @@ type resyncCase struct {
 	entropy int // of 4096 bytes so many are random, the rest zeros
 	writers int // initiators that write 4 KiB anywhere meanwhile
 	single  int // blocks that are rewritten in the outage, one by one; 0: all of the volume
-	// What bounds the resync, but not what is before it; 0: this machine.
+	// Limits for the resync, but not for the writes before it; 0: this machine.
 	line  int64         // of the cable between the nodes, bytes a second
 	trip  time.Duration // of a byte there and one back
 	disk  int64         // of the disk of each node, bytes a second

@@ -270,7 +270,7 @@ func fullQueue(t *testing.T, cut bool) {
 }
 
 // TestRoomAfterWait: many writes wait while a snapshot is taken, in a pool that is nearly full. Each of them would find
-// room alone. Those that find none afterwards are refused, and the node goes on.
+// room alone. Writes that find none afterwards are refused, and the node goes on.
 func TestRoomAfterWait(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)

@@ -116,7 +116,7 @@ func (h *labHost) run(stop <-chan struct{}) error {
 }
 
 // Hosts use a volume on two nodes while it is restored. Its owner changes, each node starts anew, and the target is
-// away for a while. What a host wrote or discarded stays, and what it did not touch is that of the backup.
+// away for a while. A host's writes and discards stay, and all other blocks are those of the backup.
 func TestHostsUseWhatIsRestored(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()

@@ -129,7 +129,7 @@ func TestChangeDevices(t *testing.T) {
 	if r, err := setup.CheckStore(context.Background(), c, nil, false); err != nil || r.Count != 0 {
 		t.Fatalf("%+v, %v", r, err)
 	}
-	// What was removed does not come back, though the file names it.
+	// A disk that was removed does not come back, though the file names it.
 	n = l.open(c)
 	if got := paths(); !slices.Equal(got, []string{"disk2 flash ok"}) {
 		t.Fatal(got)
@@ -182,7 +182,7 @@ func TestForgetAndRebuild(t *testing.T) {
 	if err := setup.ForgetDevice(c, d.UUID[:8], true); !errors.Is(err, ErrRefused) {
 		t.Fatalf("how the UUID of a device that is there begins: %v", err)
 	}
-	// One that was away while the pool went on is of no more use than a dead one.
+	// A disk that was away while the pool went on is of no more use than a dead one.
 	disk, err := os.OpenFile(second, os.O_RDWR, 0)
 	if err != nil {
 		t.Fatal(err)

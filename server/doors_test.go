@@ -68,8 +68,8 @@ func TestLoneUsers(t *testing.T) {
 	}
 }
 
-// A node takes the place of another one that shares a volume with it: that volume's copy goes to a third node. What the
-// command would be refused for is said before.
+// A node takes the place of another one that shares a volume with it: that volume's copy goes to a third node. The
+// reasons // for a refusal are given in advance.
 func TestReplaceByHolder(t *testing.T) {
 	t.Parallel()
 	l, nodes := trio(t)

@@ -44,7 +44,7 @@ func TestDeadline(t *testing.T) {
 	}
 }
 
-// What the status says of a node whose disk has failed names the disk, however much the node could say before it ended.
+// The status of a node whose disk has failed names the disk, however much the node could say before it ended.
 func TestFailureNamesDisk(t *testing.T) {
 	t.Parallel()
 	why := diskFailure(errors.Join(lsfs.ErrPoisoned,

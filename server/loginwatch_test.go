@@ -61,7 +61,7 @@ func TestLoginWatch(t *testing.T) {
 		"192.0.2.9; give one of them another initiator name")
 }
 
-// What a host was refused for stands in the cluster's events.
+// The reason for refusing a host stands in the cluster's events.
 func TestRefusedLoginIsRecorded(t *testing.T) {
 	l, _, n := solo(t)
 	if _, err := initiator.Connect(t.Context(), n.config.ISCSI.Portals[0], n.id.Target,

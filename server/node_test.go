@@ -247,7 +247,7 @@ func (l *lab) close(n *Node) {
 	n.Close()
 }
 
-// await waits for a condition. What several nodes say belongs here: on a busy machine one of them may not answer in
+// await waits for a condition. Checks of several nodes belong here: on a busy machine one of them may not answer in
 // time, and is missing from a status.
 func (l *lab) await(what string, f func() error) {
 	l.t.Helper()

@@ -530,7 +530,7 @@ func TestNoQuorum(t *testing.T) {
 	}
 }
 
-// Who asks again whether a node in maintenance may be stopped is told what has happened since.
+// A caller that asks again whether a node in maintenance may be stopped is told what has happened since.
 func TestMaintenanceAskedAgain(t *testing.T) {
 	t.Parallel()
 	l, nodes := trio(t)
@@ -600,7 +600,7 @@ func (p frozenPeers) MoveVolume(ctx context.Context, _ replication.NodeID, _, _,
 	return p.hang(ctx)
 }
 
-// The owner of a volume stands still, and another node takes it over. Who has asked the old one for
+// The owner of a volume stands still, and another node takes it over. A caller that has asked the old one for
 // something does not wait for its answer.
 func TestOwnerStandsStill(t *testing.T) {
 	t.Parallel()

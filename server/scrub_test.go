@@ -78,7 +78,7 @@ func TestScrubRepairsFromTheOtherNode(t *testing.T) {
 		}
 		all += s.Last.Repaired
 	}
-	// What was out of reach may have come with a resync. Without that, the scrub has repaired all.
+	// Blocks that were out of reach may have come with a resync. Without that, the scrub has repaired all.
 	if all > uint64(rotten) {
 		t.Fatalf("%d rotten, %d repaired", rotten, all)
 	}

@@ -191,7 +191,7 @@ func TestSnapshots(t *testing.T) {
 		t.Errorf("check %+v, %v", digests, err)
 	}
 
-	// What was begun and left is settled: one that was not taken goes, with its half.
+	// Abandoned snapshots are cleaned up: a snapshot that was not taken goes, with its half.
 	left, err := a.cluster.TakeSnapshots(ctx, "left", cluster.SnapshotSpec{Name: "left", Volumes: []vol.ID{db, volumes["log"].ID}})
 	if err != nil {
 		t.Fatal(err)

@@ -48,7 +48,7 @@ demo up --detach --volume extra:16M >/dev/null
 until "$binary" --api "unix://$dir/demo/a/api.sock" node show a -o json | grep -q '"recompressed_blocks": [1-9]'; do sleep 1; done
 cli volume delete extra --yes
 
-# What comes last is in the log only.
+# The last writes are in the log only.
 at <(seq 300000 301000) shared 256
 write shared 0 1
 pids=$(sed -nE 's/^ *"pid": ([0-9]+),/\1/p' "$dir/demo/demo.json")

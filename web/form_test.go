@@ -39,7 +39,7 @@ func TestDeletedVolumeLeadsToTheList(t *testing.T) {
 	wants(t, "the page of a deleted volume", code, text, 404, `<a href="/volumes">Back</a>`)
 }
 
-// Whoever is sure means the volume of the question, and not another one that has got its name meanwhile.
+// A user who confirms means the volume of the question, and not another one that has got its name meanwhile.
 func TestSureOfOneVolume(t *testing.T) {
 	b, base := open(t)
 	operator := browse(t, base)

@@ -7,7 +7,7 @@ import (
 	"github.com/twinsan/twinsan/server"
 )
 
-// Whoever is signed out while a form is open hears that nothing was changed, and comes back to the page.
+// A user who is signed out while a form is open hears that nothing was changed, and comes back to the page.
 func TestSignedOutMeanwhile(t *testing.T) {
 	_, base := open(t)
 	stranger := browse(t, base)

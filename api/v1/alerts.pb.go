@@ -601,9 +601,9 @@ func (x *TestAlertReceiverRequest) GetName() string {
 type TestAlertReceiverResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Arrived bool                   `protobuf:"varint,1,opt,name=arrived,proto3" json:"arrived,omitempty"`
-	// What the server said, or why it could not be asked.
+	// The server's answer, or why it could not be asked.
 	Answer string `protobuf:"bytes,2,opt,name=answer,proto3" json:"answer,omitempty"`
-	// What to do when the test did not arrive.
+	// The next step if the test did not arrive.
 	Next string `protobuf:"bytes,3,opt,name=next,proto3" json:"next,omitempty"`
 	// The node that has sent the test.
 	Node          string `protobuf:"bytes,4,opt,name=node,proto3" json:"node,omitempty"`

@@ -756,7 +756,7 @@ type ClusterInfo struct {
 	// of nodes and replicas.
 	Balance      bool                 `protobuf:"varint,43,opt,name=balance,proto3" json:"balance,omitempty"`
 	BalanceAfter *durationpb.Duration `protobuf:"bytes,44,opt,name=balance_after,json=balanceAfter,proto3" json:"balance_after,omitempty"`
-	// What the resyncs from one node may send together; 0: no bound.
+	// The limit for all resyncs from one node together; 0: no bound.
 	ResyncMibPerSecond uint32 `protobuf:"varint,45,opt,name=resync_mib_per_second,json=resyncMibPerSecond,proto3" json:"resync_mib_per_second,omitempty"`
 	// When a node has been away for this long, other nodes get new replicas for those on it.
 	Rebuild      bool                 `protobuf:"varint,46,opt,name=rebuild,proto3" json:"rebuild,omitempty"`
@@ -1512,7 +1512,7 @@ type Administrator struct {
 	Name    string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Issued  *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=issued,proto3" json:"issued,omitempty"`
 	Expires *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=expires,proto3" json:"expires,omitempty"`
-	// Who asked for the certificate, and from where.
+	// The caller that asked for the certificate, and its address.
 	IssuedBy      string `protobuf:"bytes,4,opt,name=issued_by,json=issuedBy,proto3" json:"issued_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1875,7 +1875,7 @@ type KeyRotation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Stage KeyStage               `protobuf:"varint,1,opt,name=stage,proto3,enum=twinsan.v1.KeyStage" json:"stage,omitempty"`
 	Begun *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=begun,proto3" json:"begun,omitempty"`
-	// Who asked for it.
+	// The caller that asked for it.
 	By string `protobuf:"bytes,3,opt,name=by,proto3" json:"by,omitempty"`
 	// Members that have not done the present stage.
 	Waiting []string `protobuf:"bytes,4,rep,name=waiting,proto3" json:"waiting,omitempty"`
@@ -2029,7 +2029,7 @@ type Event struct {
 	Code     string                 `protobuf:"bytes,4,opt,name=code,proto3" json:"code,omitempty"`
 	Text     string                 `protobuf:"bytes,5,opt,name=text,proto3" json:"text,omitempty"`
 	Node     string                 `protobuf:"bytes,6,opt,name=node,proto3" json:"node,omitempty"`
-	// Who asked for the change, and from where; empty: the node itself.
+	// The caller that asked for the change, and its address; empty: the node itself.
 	Caller        string `protobuf:"bytes,7,opt,name=caller,proto3" json:"caller,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

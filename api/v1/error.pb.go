@@ -29,9 +29,9 @@ type Error struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Stable for programs: "NOT_FOUND", "FAILED_PRECONDITION", ...
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
-	// What happened, and what is at risk.
+	// The cause and the risk.
 	Message string `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
-	// What to do about it, line by line.
+	// The next steps, line by line.
 	Next          []string `protobuf:"bytes,3,rep,name=next,proto3" json:"next,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

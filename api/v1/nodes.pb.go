@@ -638,7 +638,7 @@ type Merge struct {
 	Running bool `protobuf:"varint,3,opt,name=running,proto3" json:"running,omitempty"`
 	// Part of the pass that is done, 0 to 1.
 	Done float64 `protobuf:"fixed64,4,opt,name=done,proto3" json:"done,omitempty"`
-	// What the catalogue of fingerprints takes on disk.
+	// The size of the catalogue of fingerprints on disk.
 	CatalogueBytes uint64 `protobuf:"varint,5,opt,name=catalogue_bytes,json=catalogueBytes,proto3" json:"catalogue_bytes,omitempty"`
 	// Blocks that merging has freed since the node started, and their stored bytes.
 	Blocks  uint64       `protobuf:"varint,6,opt,name=blocks,proto3" json:"blocks,omitempty"`
@@ -978,10 +978,10 @@ type PoolExplained struct {
 	ReservedBytes uint64 `protobuf:"varint,10,opt,name=reserved_bytes,json=reservedBytes,proto3" json:"reserved_bytes,omitempty"`
 	// Free, for new data.
 	AvailableBytes uint64 `protobuf:"varint,11,opt,name=available_bytes,json=availableBytes,proto3" json:"available_bytes,omitempty"`
-	// What live data and metadata may grow to, and what they count as.
+	// The limit for live data and metadata, and their size as it counts against that limit.
 	UsableBytes uint64 `protobuf:"varint,12,opt,name=usable_bytes,json=usableBytes,proto3" json:"usable_bytes,omitempty"`
 	LiveBytes   uint64 `protobuf:"varint,13,opt,name=live_bytes,json=liveBytes,proto3" json:"live_bytes,omitempty"`
-	// What volumes map: deduplicated + compressed + volumes.
+	// The bytes that volumes map: deduplicated + compressed + volumes.
 	MappedBytes       uint64 `protobuf:"varint,14,opt,name=mapped_bytes,json=mappedBytes,proto3" json:"mapped_bytes,omitempty"`
 	DeduplicatedBytes uint64 `protobuf:"varint,15,opt,name=deduplicated_bytes,json=deduplicatedBytes,proto3" json:"deduplicated_bytes,omitempty"`
 	CompressedBytes   uint64 `protobuf:"varint,16,opt,name=compressed_bytes,json=compressedBytes,proto3" json:"compressed_bytes,omitempty"`
@@ -1839,7 +1839,7 @@ type Pool struct {
 	LiveBytes    uint64 `protobuf:"varint,2,opt,name=live_bytes,json=liveBytes,proto3" json:"live_bytes,omitempty"`
 	GarbageBytes uint64 `protobuf:"varint,3,opt,name=garbage_bytes,json=garbageBytes,proto3" json:"garbage_bytes,omitempty"`
 	FreeBytes    uint64 `protobuf:"varint,4,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
-	// What live data may grow to before writes are refused.
+	// The limit for live data; beyond it writes are refused.
 	UsableBytes uint64 `protobuf:"varint,5,opt,name=usable_bytes,json=usableBytes,proto3" json:"usable_bytes,omitempty"`
 	// Blocks that volumes map, before deduplication and compression.
 	MappedBytes uint64 `protobuf:"varint,6,opt,name=mapped_bytes,json=mappedBytes,proto3" json:"mapped_bytes,omitempty"`
@@ -1859,7 +1859,7 @@ type Pool struct {
 	KeptBytes uint64 `protobuf:"varint,90,opt,name=kept_bytes,json=keptBytes,proto3" json:"kept_bytes,omitempty"`
 	// The levels of the block cache, RAM first.
 	Caches []*Cache `protobuf:"bytes,20,rep,name=caches,proto3" json:"caches,omitempty"`
-	// What is reduced in the background.
+	// The state of reduction in the background.
 	Reduction     *Reduction `protobuf:"bytes,21,opt,name=reduction,proto3" json:"reduction,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2015,7 +2015,7 @@ type Reduction struct {
 	// Blocks of 4 KiB that were stored twice and are not any more, and their bytes.
 	MergedBlocks uint64 `protobuf:"varint,6,opt,name=merged_blocks,json=mergedBlocks,proto3" json:"merged_blocks,omitempty"`
 	MergedBytes  uint64 `protobuf:"varint,7,opt,name=merged_bytes,json=mergedBytes,proto3" json:"merged_bytes,omitempty"`
-	// What the catalogue of fingerprints takes on the file system of the node.
+	// The size of the catalogue of fingerprints on the file system of the node.
 	CatalogueBytes uint64 `protobuf:"varint,8,opt,name=catalogue_bytes,json=catalogueBytes,proto3" json:"catalogue_bytes,omitempty"`
 	// Cold blocks that were compressed once more when they moved, and the bytes that this saved.
 	RecompressedBlocks   uint64 `protobuf:"varint,9,opt,name=recompressed_blocks,json=recompressedBlocks,proto3" json:"recompressed_blocks,omitempty"`

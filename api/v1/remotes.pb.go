@@ -147,7 +147,7 @@ func (ReplicationTurn) EnumDescriptor() ([]byte, []int) {
 type Remote struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// What the other cluster calls itself.
+	// The other cluster's own name.
 	Cluster     string `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	ClusterUuid string `protobuf:"bytes,3,opt,name=cluster_uuid,json=clusterUuid,proto3" json:"cluster_uuid,omitempty"`
 	// HOST or HOST:PORT of the API of its data nodes.
@@ -686,7 +686,7 @@ type Replication struct {
 	// The moment of the newest content that both clusters have as a whole; absent: there is none.
 	Newest         *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=newest,proto3" json:"newest,omitempty"`
 	NewestSnapshot string                 `protobuf:"bytes,9,opt,name=newest_snapshot,json=newestSnapshot,proto3" json:"newest_snapshot,omitempty"`
-	// How old that is. What has changed since would be lost with the cluster whose hosts use the volumes. Negative: the
+	// How old that is. Later changes would be lost with the cluster whose hosts use the volumes. Negative: the
 	// clock of the other cluster is ahead by that much at least.
 	Lag *durationpb.Duration `protobuf:"bytes,10,opt,name=lag,proto3" json:"lag,omitempty"`
 	// The moment that is on its way; absent: none is.

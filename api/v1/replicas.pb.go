@@ -287,7 +287,7 @@ type PromoteVolumeResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Volume *Volume                `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`
 	Epoch  uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	// What is known of the copies, in words.
+	// Known facts about the copies, in words.
 	Facts []string `protobuf:"bytes,3,rep,name=facts,proto3" json:"facts,omitempty"`
 	// Why it cannot be promoted; empty: it can. Dry run only.
 	Refuse        string `protobuf:"bytes,4,opt,name=refuse,proto3" json:"refuse,omitempty"`

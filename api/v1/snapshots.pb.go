@@ -85,7 +85,7 @@ type Snapshot struct {
 	State     SnapshotState          `protobuf:"varint,4,opt,name=state,proto3,enum=twinsan.v1.SnapshotState" json:"state,omitempty"`
 	Created   *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=created,proto3" json:"created,omitempty"`
 	SizeBytes uint64                 `protobuf:"varint,6,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
-	// What it maps, before deduplication and compression; 0 when the asked node does
+	// The bytes that it maps, before deduplication and compression; 0 when the asked node does
 	// not hold it.
 	MappedBytes uint64 `protobuf:"varint,7,opt,name=mapped_bytes,json=mappedBytes,proto3" json:"mapped_bytes,omitempty"`
 	// Volumes with a snapshot of the same moment, this one among them.

@@ -357,7 +357,7 @@ type Volume struct {
 	StrictReads bool `protobuf:"varint,62,opt,name=strict_reads,json=strictReads,proto3" json:"strict_reads,omitempty"`
 	// Every pool with a copy keeps room for all of the volume.
 	Reserved bool `protobuf:"varint,90,opt,name=reserved,proto3" json:"reserved,omitempty"`
-	// What hosts ask of it now, through all nodes.
+	// The present load of hosts on it, through all nodes.
 	Load *Load `protobuf:"bytes,100,opt,name=load,proto3" json:"load,omitempty"`
 	// The content with which it is being filled. No host can see it before all is there, unless it is arriving. Empty: it
 	// is whole.
@@ -1876,7 +1876,7 @@ type DeletedVolume struct {
 	Name      string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Uuid      string                 `protobuf:"bytes,2,opt,name=uuid,proto3" json:"uuid,omitempty"`
 	SizeBytes uint64                 `protobuf:"varint,3,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
-	// What it holds on each node with a copy, before deduplication and compression.
+	// The bytes that it holds on each node with a copy, before deduplication and compression.
 	MappedBytes uint64                 `protobuf:"varint,4,opt,name=mapped_bytes,json=mappedBytes,proto3" json:"mapped_bytes,omitempty"`
 	Snapshots   uint32                 `protobuf:"varint,5,opt,name=snapshots,proto3" json:"snapshots,omitempty"`
 	Deleted     *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=deleted,proto3" json:"deleted,omitempty"`
@@ -2269,7 +2269,7 @@ func (x *ClearReservationsRequest) GetOwnerOnly() bool {
 type ClearReservationsResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Volume *Volume                `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`
-	// What was there; absent: nothing.
+	// The reservations that were cleared; absent: there were none.
 	Cleared       *Reservations `protobuf:"bytes,2,opt,name=cleared,proto3" json:"cleared,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -43,7 +43,7 @@ func TestNamedBackup(t *testing.T) {
 	}
 }
 
-// Whoever adds a target has its key, even if the answer is lost.
+// The administrator who adds a target has its key, even if the answer is lost.
 func TestKeyOfLostAnswer(t *testing.T) {
 	c := newCLI(t)
 	for _, x := range []struct {

@@ -27,7 +27,7 @@ func bucket(t *testing.T, file func(string) string) (s *backuptest.S3, flags []s
 		file("secret")}
 }
 
-// What is exported to a bucket comes back from there, whole and from differences.
+// A volume that is exported to a bucket comes back from there, whole and from differences.
 func TestBucketExportImport(t *testing.T) {
 	c, _, now, file := exports(t)
 	s, flags := bucket(t, file)

@@ -207,7 +207,7 @@ func TestExportKeepsFile(t *testing.T) {
 	c.must(t, exitDone, "volume", "import", "mended", file("old.tws"))
 }
 
-// What cannot be imported makes no volume, or says that it is incomplete.
+// A file that cannot be imported makes no volume, or says that it is incomplete.
 func TestImportRefuses(t *testing.T) {
 	c, _, _, file := exports(t)
 	name := c.backend.State.Volumes[0].Name

@@ -19,7 +19,7 @@ func newNode(dir string, command []string, more ...string) []string {
 		more...)
 }
 
-// What failed is typed again, corrected: nothing of the first attempt is in the way.
+// A failed command is typed again, corrected: nothing of the first attempt is in the way.
 func TestSetUpCorrected(t *testing.T) {
 	for _, test := range []struct {
 		name    string

@@ -62,7 +62,7 @@ func TestRotationIsCancelledMeanwhile(t *testing.T) {
 	}
 }
 
-// What was given is listed and withdrawn, and events say who asked for a change.
+// Credentials are listed and withdrawn, and events say who asked for a change.
 func TestTrustIsTakenBack(t *testing.T) {
 	c := newCLI(t)
 	later := apitest.Epoch.Add(time.Hour)

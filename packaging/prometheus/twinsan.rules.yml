@@ -37,7 +37,7 @@ groups:
         labels: { severity: critical }
         annotations:
           cause: Hosts may use a volume in two clusters
-          risk: What they write on one of the sides will be lost
+          risk: Their writes on one of the sides will be lost
           action: 'twinsan status: it names the commands for both sides'
       - alert: TwinsanReplicationYields
         expr: 'max without (instance) (twinsan_problems{code="replicate-yields"}) > 0'
@@ -294,7 +294,7 @@ groups:
         labels: { severity: warning }
         annotations:
           cause: The newest backup of a volume is older than twice its schedule
-          risk: What was written since is lost with the cluster
+          risk: Later writes are lost with the cluster
           action: 'twinsan backup list: it has the reason'
       - alert: TwinsanNodeDraining
         expr: 'max without (instance) (twinsan_problems{code="node-draining"}) > 0'
@@ -352,7 +352,7 @@ groups:
           cause: The cluster has two nodes and no witness
           risk: The failure of the preferred node stops I/O
           action: twinsan cluster token create --witness, then twinsan join --witness on a third machine
-  # What only a time series shows.
+  # Problems that only a time series shows.
   - name: twinsan measurements
     rules:
       - alert: TwinsanNotScraped

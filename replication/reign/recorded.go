@@ -28,7 +28,7 @@ func (g *Machine) Recorded(now Instant, rec Record, fit bool) {
 	}
 	if rec.Owner != before.Owner {
 		g.lastBeacon, g.heard = now, false
-		g.lives(rec.Owner) // what was known about its process is older than its reign (L5)
+		g.lives(rec.Owner) // the news of its process is older than its reign (L5)
 	}
 	if rec.Owner != g.self {
 		// If that node had taken over at the same moment, the record would not have us in sync.

@@ -9,7 +9,8 @@ import (
 	"github.com/twinsan/twinsan/server/cluster"
 )
 
-// What an administrator does not name stays as it is. A password never goes to a server for which it was not given.
+// Settings that an administrator does not name stay as they are. A password never goes to a server for which it was not
+// given.
 func TestChange(t *testing.T) {
 	q, _, _ := nodes(t)
 	x := NewTeller(seat{q, 1}, nil, nil)

@@ -80,7 +80,7 @@ func TestToldOnce(t *testing.T) {
 	s.want(s.tell(settle, down, slow), "begun node-down")
 }
 
-// What comes and goes within seconds is not told each time.
+// A problem that comes and goes within seconds is not told each time.
 func TestFlapping(t *testing.T) {
 	s := newStory(t, cluster.AlertReceiver{})
 	s.want(s.tell(0, down), "")
@@ -180,7 +180,7 @@ func TestOwnTrouble(t *testing.T) {
 	s.want(s.tell(time.Second, problem), "begun alert-failed")
 }
 
-// What the cluster cannot remember is not told again and again.
+// An alert that the cluster cannot record is not told again and again.
 func TestFullMemory(t *testing.T) {
 	s := newStory(t, cluster.AlertReceiver{Told: make([]cluster.ToldAlert, 0, cluster.MaxTold)})
 	for i := range cluster.MaxTold - 1 {

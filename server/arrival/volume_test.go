@@ -414,7 +414,7 @@ func TestCloseDuringWrite(t *testing.T) {
 	}) // it waits for the requests
 }
 
-// What is lost at the target is an error and never zeros, unless somebody gives it up. A host can write there.
+// A block that is lost at the target is an error and never zeros, unless somebody gives it up. A host can write there.
 func TestLostContent(t *testing.T) {
 	m, s, f, v := restoring(t)
 	s.lost = []backup.Range{{Offset: 30 << 20, Length: 3 * blockBytes}}

@@ -869,7 +869,7 @@ func TestDeletedWhileVerified(t *testing.T) {
 	})
 }
 
-// Whoever may only read a target is told of damage too.
+// A cluster that may only read a target is told of damage too.
 func TestVerifyReadOnly(t *testing.T) {
 	a, _, _ := pair(t)
 	s3 := backuptest.New()
@@ -1093,7 +1093,7 @@ func TestRestoreWithSilentTarget(t *testing.T) {
 	})
 }
 
-// Errors are logged, so they have no keys. Whoever has drawn the key can go on with it.
+// Errors are logged, so they have no keys. The caller that has drawn the key can go on with it.
 func TestNewKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, _, _ := pair(t)
@@ -1153,7 +1153,7 @@ func TestRestoreOfAnotherNode(t *testing.T) {
 	})
 }
 
-// What is lost at the target ends a restore with the way out: the rest, and a list of what is missing.
+// A loss at the target ends a restore with the way out: the rest, and a list of what is missing.
 func TestRestoreSkipsLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, _, folder := pair(t)

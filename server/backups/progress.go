@@ -102,7 +102,7 @@ func (l *losses) text() string {
 		return ""
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "what is lost at the target reads as zeros: %s, at the offsets", vol.Size(l.bytes))
+	fmt.Fprintf(&b, "data that is lost at the target reads as zeros: %s, at the offsets", vol.Size(l.bytes))
 	for _, r := range l.list {
 		fmt.Fprintf(&b, " %d-%d", r.offset, r.offset+r.length-1)
 	}

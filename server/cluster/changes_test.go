@@ -66,7 +66,7 @@ func changesAlone(t *testing.T) (*Changes, *alone) {
 		now: func() time.Time { return today }}, a
 }
 
-// What administrators change needs a state machine and a seal key, and nothing else of a member.
+// An administrator's change needs a state machine and a seal key, and nothing else of a member.
 func TestChangesAlone(t *testing.T) {
 	c, _ := changesAlone(t)
 	ctx := t.Context()

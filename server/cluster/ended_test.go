@@ -12,7 +12,7 @@ import (
 	"github.com/twinsan/twinsan/replication"
 )
 
-// What a process of this test binary is, besides the test: the parent of a watcher, or the watcher.
+// The other roles of a process of this test binary: the parent of a watcher, or the watcher.
 const (
 	roleVariable    = "TWINSAN_TEST_WATCH_ROLE"
 	dirVariable     = "TWINSAN_TEST_WATCH_DIR"

@@ -11,8 +11,8 @@ import (
 	"github.com/twinsan/twinsan/server/cluster/state"
 )
 
-// A node that was just started knows nothing of the cluster's level yet. What is asked of it then must not get into the
-// log when it is elected: nodes with an older program would stop at it, at every start.
+// A node that was just started knows nothing of the cluster's level yet. A command that it gets then must not get into
+// the log when it is elected: nodes with an older program would stop at it, at every start.
 func TestNoNewCommandBeforeLevelIsKnown(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)

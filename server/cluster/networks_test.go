@@ -71,7 +71,7 @@ func TestManagementDetour(t *testing.T) {
 		eventually(t, "no detours of "+m.id.Name, func() bool { return len(m.Detours()) == 0 })
 	}
 	unplug(b)
-	// Whoever leads has to reach b, and b's commands have to get through.
+	// Any leader has to reach b, and b's commands have to get through.
 	for _, m := range []*member{a, w} {
 		if _, err := m.Ping(ctx, 2); err != nil {
 			t.Errorf("from %s: %v", m.id.Name, err)

@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// What raft sends to a member that is away waits for it, because raft would pause after an error. It fails
+// A message of raft to a member that is away waits for it, because raft would pause after an error. It fails
 // when this node leads no more, or stops.
 func TestMessagesWaitForMember(t *testing.T) {
 	t.Parallel()

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// Whoever waits after a change finds that all nodes have carried it out, or learns which has not.
+// A caller that waits after a change finds that all nodes have carried it out, or learns which has not.
 func TestSettle(t *testing.T) {
 	t.Parallel()
 	l, a, _, _ := full(t)

@@ -75,7 +75,7 @@ func TestWithdrawnAdministrator(t *testing.T) {
 	}
 }
 
-// Whoever asks to join without a token, again and again, keeps out nobody who was invited.
+// Repeated requests to join without a token keep out nobody who was invited.
 func TestStrangersKeepNoJoinOut(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)

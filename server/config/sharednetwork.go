@@ -32,7 +32,7 @@ func sharedNetwork(sync string, portals []string, addresses []net.Addr) string {
 		for _, p := range portals {
 			if at := ip(p); at != nil && (at.IsUnspecified() || network.Contains(at)) {
 				return fmt.Sprintf("hosts and the data path between the nodes share a network (portal %s, sync %s): "+
-					"whoever is in it can disturb both\n  better: a network of its own for --sync", p, sync)
+					"any machine in it can disturb both\n  better: a network of its own for --sync", p, sync)
 			}
 		}
 	}

@@ -80,7 +80,7 @@ type connection struct {
 	}
 	held heldPDUs
 
-	// What other goroutines know of the reader. Times are Target.elapsed, in nanoseconds.
+	// The reader's state, for other goroutines. Times are Target.elapsed, in nanoseconds.
 	progress struct {
 		pduSince atomic.Int64 // when the reader began to wait for the rest of a PDU; 0: it does not wait for one
 		bytesIn  atomic.Uint64

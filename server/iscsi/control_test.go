@@ -86,7 +86,7 @@ func TestGap(t *testing.T) {
 	clock.advance(2 * time.Second)
 	b.tick()
 	c.expectClosed()
-	// One that was filled does not.
+	// A gap that was filled does not.
 	c = dial(t, b).login()
 	c.cmdSN++
 	c.command(pdu.SCSICommand{Final: true}, nil)

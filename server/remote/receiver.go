@@ -107,8 +107,8 @@ func (rc *Receiver) yield(ctx context.Context, o *Offer) error {
 	// The change that turns the volumes into copies refuses the same: hosts must not lose them without a word.
 	for _, m := range r.Members {
 		if v := state.Volume(m.Volume); v != nil && (v.AnyHost || len(v.Hosts) > 0) {
-			return fmt.Errorf("%w: hosts still see volume %s in the cluster that gets the copies, and what they write "+
-				"there is lost\n  stop what uses it, then there: twinsan volume hosts %s --none", cluster.ErrRefused,
+			return fmt.Errorf("%w: hosts still see volume %s in the cluster that gets the copies, and their writes "+
+				"there are lost\n  stop what uses it, then there: twinsan volume hosts %s --none", cluster.ErrRefused,
 				v.Name, v.Name)
 		}
 	}

@@ -161,7 +161,7 @@ func TestPromotedWhileFenced(t *testing.T) {
 	p.same()
 }
 
-// A cluster fails over although the other one was about to hand its volumes to it. What hosts wrote last is kept.
+// A cluster fails over although the other one was about to hand its volumes to it. The last writes of hosts are kept.
 func TestFailOverWhileSwitching(t *testing.T) {
 	for _, sent := range []bool{false, true} {
 		p := newPair(t, 1)

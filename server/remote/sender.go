@@ -155,11 +155,11 @@ func (sd *Sender) meet(ctx context.Context, state *State, r *Relation, there *St
 	case !r.Sends():
 		return ErrOvertaken
 	case there.Term > r.Term:
-		return bothSend(fmt.Sprintf("cluster %s has taken over volumes %s, and what hosts write here will be lost\n  "+
+		return bothSend(fmt.Sprintf("cluster %s has taken over volumes %s, and hosts' writes here will be lost\n  "+
 			"take the volumes away from hosts here; then in cluster %[1]s: twinsan replicate reverse %[3]s",
 			state.OtherCluster(r), NameOf(state, r), firstOf(there.Volumes, state, r)))
 	}
-	return bothSend(fmt.Sprintf("hosts may use volumes %s in cluster %s too, and what they write there will be lost\n"+
+	return bothSend(fmt.Sprintf("hosts may use volumes %s in cluster %s too, and their writes there will be lost\n"+
 		"  take the volumes away from hosts there; then here: twinsan replicate reverse %[3]s", NameOf(state, r),
 		state.OtherCluster(r), firstOf(nil, state, r)))
 }

@@ -33,7 +33,7 @@ type progress struct {
 	w    Writer
 
 	end     uint64 // of the last part
-	durable uint64 // what is before it has arrived
+	durable uint64 // everything before it has arrived
 	pending int    // bytes since the last flush
 
 	flushed, recorded time.Time

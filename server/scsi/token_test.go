@@ -645,7 +645,7 @@ func TestImmediateTokens(t *testing.T) {
 	if !bytes.Equal(contents(t, r.other, 0, mib), data) {
 		t.Error("the copy differs")
 	}
-	// What fails in the background is told when it is asked for.
+	// A failure in the background is reported when it is asked for.
 	r.other.SetFail(func(q *scsi.Request) error {
 		if q.Op == scsi.OpClone {
 			return scsi.ErrNoSpace

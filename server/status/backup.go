@@ -118,7 +118,7 @@ func backupProblems(state *cluster.State, now time.Time) (list []Problem) {
 				list = append(list, Problem{Healthy, "backup-old", fmt.Sprintf("volume %s at %s", name(id), s.Target),
 					fmt.Sprintf("the newest backup of volume %s at %s is %s old, and one is due every %s", name(id),
 						s.Target, BackupAge(state, s, id, now).Round(time.Minute), s.Every),
-					"what was written since is lost with the cluster", "twinsan backup list " + name(id)})
+					"later writes are lost with the cluster", "twinsan backup list " + name(id)})
 			}
 		}
 	}

@@ -207,7 +207,7 @@ func TestRiskOfTheQuorum(t *testing.T) {
 	}
 }
 
-// What a problem risks is what the next failure does, and not more.
+// The stated risk of a problem is the effect of the next failure, and not more.
 func TestRiskOfProblems(t *testing.T) {
 	s, r := picture(), answers()
 	s.Nodes[2].Voter, s.Voters = false, 1

@@ -47,7 +47,8 @@ func outlookProblems(s *Status) []Problem {
 	case !s.Quorum && majority:
 		return []Problem{{Degraded, "leader-election", "",
 			fmt.Sprintf("the cluster elects a leader: %d of %d voters answer", s.VotersUp, s.Voters),
-			"until then nothing can be changed, and what a failed node owned waits", "wait a moment: twinsan status"}}
+			"until then nothing can be changed, and the volumes of a failed node wait",
+			"wait a moment: twinsan status"}}
 	case !s.Quorum:
 		return []Problem{{Unavailable, "quorum-lost", "",
 			fmt.Sprintf("node %s is cut off, or there is no quorum: %s", s.AnsweredBy, heard),

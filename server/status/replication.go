@@ -48,7 +48,7 @@ func replicationProblems(state *cluster.State, now time.Time) (list []Problem) {
 		case r.Split:
 			list = append(list, Problem{Degraded, "replicate-split", about,
 				fmt.Sprintf("hosts may use volumes %s in this cluster and in %s", volumes, other),
-				"what hosts write on one of the sides will be lost",
+				"hosts' writes on one of the sides will be lost",
 				fmt.Sprintf("on the side that is wrong: twinsan volume hosts %s --none; on the other: twinsan "+
 					"replicate reverse %[1]s", names[0])})
 		case r.Paused && r.Open():

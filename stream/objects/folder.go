@@ -80,7 +80,7 @@ func (f *Folder) name(number int) string { return fmt.Sprintf("%s/%08d", f.key, 
 // Single returns true if a single object has the name that the folder would get.
 func (f *Folder) Single() bool { return f.single }
 
-// Keep deletes all objects but the first ones, the newest first: what is left after an interruption can go on.
+// Keep deletes all objects but the first ones, the newest first: the rest is still usable after an interruption.
 func (f *Folder) Keep(ctx context.Context, first int) error {
 	sort.Sort(sort.Reverse(sort.IntSlice(f.more)))
 	for ; len(f.more) > 0; f.more = f.more[1:] {
@@ -119,7 +119,7 @@ type Interrupted struct {
 // Resume finds out where an interrupted export goes on. It writes nothing.
 func (f *Folder) Resume(ctx context.Context, w io.Writer) (x Interrupted, err error) {
 	if len(f.objects) == 0 {
-		return x, nil // what is behind a gap is of no use without the beginning
+		return x, nil // objects behind a gap are of no use without the beginning
 	}
 	first, err := f.Reader(ctx)
 	if err != nil {

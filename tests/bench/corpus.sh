@@ -18,7 +18,7 @@ mkdir -p "$dir"
 dir=$(cd "$dir" && pwd)
 suites="bookworm bookworm-now trixie"
 
-# What each image holds: name, size, suite, packages beside the base.
+# The images: name, size, suite, packages beside the base.
 base="systemd-sysv udev openssh-server python3 perl less vim-tiny iproute2 rsyslog cron gnupg curl ca-certificates locales"
 images() {
 	echo "app1 10G bookworm"
@@ -79,7 +79,7 @@ build() {
 		local tree=$dir/tree
 		rm -rf "$tree" "$dir/$name.img"
 		unpack "$dir/$name.list" "$tree"
-		# What makes one machine differ from another: names, keys, logs.
+		# Machines differ in names, keys, logs.
 		echo "$name" >"$tree/etc/hostname"
 		mkdir -p "$tree/var/log" "$tree/root" "$tree/etc/ssh"
 		head -c 64K /dev/urandom >"$tree/etc/ssh/keys"
@@ -149,7 +149,7 @@ measure() {
 	stored=$was
 	mapped=$(number "$dir/pool.json" 'd["pools"][0]["mapped_bytes"]')
 	metadata=$(number "$dir/pool.json" 'd["pools"][0]["metadata_bytes"]')
-	# What a quiet day makes of it, with a minute for the day.
+	# The same after a quiet day, with a minute for the day.
 	"$twinsan" demo down --dir "$demo" >/dev/null 2>&1
 	sed -i 's/^cold-minutes = .*/cold-minutes = 1/' "$demo"/[ab]/twinsan.toml
 	"$twinsan" demo up --detach --dir "$demo" >>"$dir/demo.out" 2>&1

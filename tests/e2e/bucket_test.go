@@ -17,7 +17,7 @@ import (
 	"github.com/twinsan/twinsan/tests/lab"
 )
 
-// TestBucket saves a volume in a bucket that fills up, refuses, is slow, and comes back. What it has can be verified,
+// TestBucket saves a volume in a bucket that fills up, refuses, is slow, and comes back. Its backups can be verified,
 // restored and pruned; an export goes there and comes back too.
 func TestBucket(t *testing.T) {
 	t.Parallel()

@@ -142,7 +142,7 @@ type ClearReservationsBody struct {
 
 // ClearReservationsResponse defines model for ClearReservationsResponse.
 type ClearReservationsResponse struct {
-	// Cleared Reservations is who has registered with and reserved a volume (SPC).
+	// Cleared Reservations has the registrations and reservations of initiators for a volume (SPC).
 	Cleared *Reservations `json:"cleared,omitempty"`
 	Volume  *Volume       `json:"volume,omitempty"`
 }
@@ -151,7 +151,7 @@ type ClearReservationsResponse struct {
 type CreateVolumeRequest struct {
 	AnyHost *bool `json:"any_host,omitempty"`
 
-	// Copies On as many data nodes, up to 3; 0: two, or one where there is one data node.
+	// Copies The number of replicas, each on its own data node: up to 3. 0: two, or one where there is one data node.
 	Copies *int64 `json:"copies,omitempty"`
 
 	// Filling Transfers.WriteVolume is about to fill the volume with this content, which the caller names as it likes, in 200
@@ -201,7 +201,7 @@ type DeleteVolumeResponse struct {
 type DeletedVolume struct {
 	Deleted *time.Time `json:"deleted,omitempty"`
 
-	// MappedBytes What it holds on each node with a copy, before deduplication and compression.
+	// MappedBytes The bytes that it holds on each node with a copy, before deduplication and compression.
 	MappedBytes *string `json:"mapped_bytes,omitempty"`
 	Name        *string `json:"name,omitempty"`
 	SizeBytes   *string `json:"size_bytes,omitempty"`
@@ -217,10 +217,10 @@ type Error struct {
 	// Kind Stable for programs: "NOT_FOUND", "FAILED_PRECONDITION", ...
 	Kind *string `json:"kind,omitempty"`
 
-	// Message What happened, and what is at risk.
+	// Message The cause and the risk.
 	Message *string `json:"message,omitempty"`
 
-	// Next What to do about it, line by line.
+	// Next The next steps, line by line.
 	Next *[]string `json:"next,omitempty"`
 }
 
@@ -284,7 +284,7 @@ type Load struct {
 type MapVolumeBody struct {
 	Hosts *[]string `json:"hosts,omitempty"`
 
-	// ReadOnly Refuse their writes.
+	// ReadOnly Refuse writes of these hosts.
 	ReadOnly *bool `json:"read_only,omitempty"`
 }
 
@@ -368,10 +368,10 @@ type Replica struct {
 	// ResyncDoneBytes Resync progress, when syncing.
 	ResyncDoneBytes *string `json:"resync_done_bytes,omitempty"`
 
-	// ResyncLeft By the rate so far; absent: not known.
+	// ResyncLeft The time left, by the rate so far; absent: not known.
 	ResyncLeft *string `json:"resync_left,omitempty"`
 
-	// ResyncSentBytes Contents that had to be sent.
+	// ResyncSentBytes Content that had to be sent, because the replica did not have equal blocks.
 	ResyncSentBytes  *string       `json:"resync_sent_bytes,omitempty"`
 	ResyncTotalBytes *string       `json:"resync_total_bytes,omitempty"`
 	State            *ReplicaState `json:"state,omitempty"`
@@ -396,7 +396,7 @@ type ReplicaDigest struct {
 // ReplicaState defines model for ReplicaState.
 type ReplicaState string
 
-// Reservations Reservations is who has registered with and reserved a volume (SPC).
+// Reservations Reservations has the registrations and reservations of initiators for a volume (SPC).
 type Reservations struct {
 	Generation    *int64          `json:"generation,omitempty"`
 	Persist       *bool           `json:"persist,omitempty"`
@@ -444,7 +444,7 @@ type SetHostBody struct {
 	ChapSecret    *string   `json:"chap_secret,omitempty"`
 	ChapUser      *string   `json:"chap_user,omitempty"`
 
-	// InUse Take initiators away although they are logged in.
+	// InUse Take initiators away even if they are logged in.
 	InUse            *bool     `json:"in_use,omitempty"`
 	MutualSecret     *string   `json:"mutual_secret,omitempty"`
 	MutualUser       *string   `json:"mutual_user,omitempty"`
@@ -490,7 +490,10 @@ type UnmapVolumeBody struct {
 
 // Volume defines model for Volume.
 type Volume struct {
-	AnyHost  *bool `json:"any_host,omitempty"`
+	AnyHost *bool `json:"any_host,omitempty"`
+
+	// Arriving It is being filled from a backup, and hosts can use it all the same.
+	Arriving *bool `json:"arriving,omitempty"`
 	Compress *bool `json:"compress,omitempty"`
 
 	// Counts Commands of hosts on all nodes, since each of them started; only classes that
@@ -504,7 +507,8 @@ type Volume struct {
 	DurableAlone *bool   `json:"durable_alone,omitempty"`
 	Epoch        *string `json:"epoch,omitempty"`
 
-	// Filling The content with which it is being filled. No host can see it before all is there. Empty: it is whole.
+	// Filling The content with which it is being filled. No host can see it before all is there, unless it is arriving. Empty: it
+	// is whole.
 	Filling *string `json:"filling,omitempty"`
 
 	// Hosts Names of hosts that see the volume; any_host admits every initiator.
@@ -534,11 +538,20 @@ type Volume struct {
 	// PreferredNode The node that ought to own it; empty: none.
 	PreferredNode *string `json:"preferred_node,omitempty"`
 
-	// ReadOnlyHosts Those of hosts whose writes are refused.
-	ReadOnlyHosts *[]string  `json:"read_only_hosts,omitempty"`
-	Replicas      *[]Replica `json:"replicas,omitempty"`
+	// ReadOnlyHosts The ones among hosts that may only read.
+	ReadOnlyHosts *[]string `json:"read_only_hosts,omitempty"`
 
-	// Reservations Reservations is who has registered with and reserved a volume (SPC).
+	// Remote Another cluster that has a copy of the volume, or of whose volume this is a copy; empty: none.
+	Remote *string `json:"remote,omitempty"`
+
+	// RemoteCopy It is a read-only copy of the volume in that cluster.
+	RemoteCopy *bool `json:"remote_copy,omitempty"`
+
+	// RemoteNewest The moment of the newest content that both clusters have.
+	RemoteNewest *time.Time `json:"remote_newest,omitempty"`
+	Replicas     *[]Replica `json:"replicas,omitempty"`
+
+	// Reservations Reservations has the registrations and reservations of initiators for a volume (SPC).
 	Reservations *Reservations `json:"reservations,omitempty"`
 
 	// Reserved Every pool with a copy keeps room for all of the volume.
@@ -559,7 +572,7 @@ type Volume struct {
 	// State  - VOLUME_STATE_ONLINE: Served, all replicas in sync.
 	//  - VOLUME_STATE_DEGRADED: Served, some replica is missing or catching up.
 	//  - VOLUME_STATE_STARTING: Ownership is moving or the owner is starting.
-	//  - VOLUME_STATE_OFFLINE: Nobody serves it.
+	//  - VOLUME_STATE_OFFLINE: No node serves it.
 	State *VolumeState `json:"state,omitempty"`
 
 	// StrictReads Reads do not rely on the lease of the owner, but are confirmed by all copies in sync.
@@ -577,14 +590,14 @@ type Volume struct {
 // VolumeState  - VOLUME_STATE_ONLINE: Served, all replicas in sync.
 //   - VOLUME_STATE_DEGRADED: Served, some replica is missing or catching up.
 //   - VOLUME_STATE_STARTING: Ownership is moving or the owner is starting.
-//   - VOLUME_STATE_OFFLINE: Nobody serves it.
+//   - VOLUME_STATE_OFFLINE: No node serves it.
 type VolumeState string
 
 // HostsRemoveHostParams defines parameters for HostsRemoveHost.
 type HostsRemoveHostParams struct {
 	DryRun *bool `form:"dry_run,omitempty" json:"dry_run,omitempty"`
 
-	// InUse Remove although the host is logged in.
+	// InUse Remove the host even if it is logged in.
 	InUse *bool `form:"in_use,omitempty" json:"in_use,omitempty"`
 }
 
@@ -593,7 +606,7 @@ type VolumesDeleteVolumeParams struct {
 	// DryRun Only say what would happen.
 	DryRun *bool `form:"dry_run,omitempty" json:"dry_run,omitempty"`
 
-	// InUse Delete although initiators are logged in that can see the volume.
+	// InUse Delete even if initiators that can see the volume are logged in.
 	InUse *bool `form:"in_use,omitempty" json:"in_use,omitempty"`
 
 	// WithSnapshots Delete its snapshots as well; without, a volume that has some stays.
@@ -752,7 +765,7 @@ type ClientInterface interface {
 	HostsRemoveHost(ctx context.Context, name string, params *HostsRemoveHostParams, reqEditors ...RequestEditorFn) (*http.Response, error)
 
 	// HostsSetHostWithBody SetHost changes the initiators or credentials of a host, which keeps its volumes.
-	// Whoever is logged in stays, but for initiators that are taken away.
+	// Sessions end at once if the new initiators or credentials would not admit them.
 	//
 	// Takes any type of body and a specified content type.
 	//
@@ -760,7 +773,7 @@ type ClientInterface interface {
 	HostsSetHostWithBody(ctx context.Context, name string, contentType string, body io.Reader, reqEditors ...RequestEditorFn) (*http.Response, error)
 
 	// HostsSetHost SetHost changes the initiators or credentials of a host, which keeps its volumes.
-	// Whoever is logged in stays, but for initiators that are taken away.
+	// Sessions end at once if the new initiators or credentials would not admit them.
 	//
 	// Takes a body of the `application/json` content type.
 	//
@@ -1002,7 +1015,7 @@ func (c *Client) HostsRemoveHost(ctx context.Context, name string, params *Hosts
 }
 
 // HostsSetHostWithBody SetHost changes the initiators or credentials of a host, which keeps its volumes.
-// Whoever is logged in stays, but for initiators that are taken away.
+// Sessions end at once if the new initiators or credentials would not admit them.
 //
 // Takes any type of body and a specified content type.
 //
@@ -1020,7 +1033,7 @@ func (c *Client) HostsSetHostWithBody(ctx context.Context, name string, contentT
 }
 
 // HostsSetHost SetHost changes the initiators or credentials of a host, which keeps its volumes.
-// Whoever is logged in stays, but for initiators that are taken away.
+// Sessions end at once if the new initiators or credentials would not admit them.
 //
 // Takes a body of the `application/json` content type.
 //
@@ -2302,7 +2315,7 @@ type ClientWithResponsesInterface interface {
 	HostsRemoveHostWithResponse(ctx context.Context, name string, params *HostsRemoveHostParams, reqEditors ...RequestEditorFn) (*HostsRemoveHostResponse, error)
 
 	// HostsSetHostWithBodyWithResponse SetHost changes the initiators or credentials of a host, which keeps its volumes.
-	// Whoever is logged in stays, but for initiators that are taken away.
+	// Sessions end at once if the new initiators or credentials would not admit them.
 	//
 	// Takes any type of body and a specified content type, and returns a wrapper object for the known response body format(s).
 	//
@@ -2310,7 +2323,7 @@ type ClientWithResponsesInterface interface {
 	HostsSetHostWithBodyWithResponse(ctx context.Context, name string, contentType string, body io.Reader, reqEditors ...RequestEditorFn) (*HostsSetHostResponse, error)
 
 	// HostsSetHostWithResponse SetHost changes the initiators or credentials of a host, which keeps its volumes.
-	// Whoever is logged in stays, but for initiators that are taken away.
+	// Sessions end at once if the new initiators or credentials would not admit them.
 	//
 	// Takes a body of the `application/json` content type, and returns a wrapper object for the known response body format(s).
 	//
@@ -3406,7 +3419,7 @@ func (c *ClientWithResponses) HostsRemoveHostWithResponse(ctx context.Context, n
 }
 
 // HostsSetHostWithBodyWithResponse SetHost changes the initiators or credentials of a host, which keeps its volumes.
-// Whoever is logged in stays, but for initiators that are taken away.
+// Sessions end at once if the new initiators or credentials would not admit them.
 //
 // Takes any type of body and a specified content type, and returns a wrapper object for the known response body format(s).
 //
@@ -3420,7 +3433,7 @@ func (c *ClientWithResponses) HostsSetHostWithBodyWithResponse(ctx context.Conte
 }
 
 // HostsSetHostWithResponse SetHost changes the initiators or credentials of a host, which keeps its volumes.
-// Whoever is logged in stays, but for initiators that are taken away.
+// Sessions end at once if the new initiators or credentials would not admit them.
 //
 // Takes a body of the `application/json` content type, and returns a wrapper object for the known response body format(s).
 //

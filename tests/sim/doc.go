@@ -1,9 +1,8 @@
 // Package sim runs a whole cluster in one process, in virtual time, from a seed.
 //
-// What is real: package replication, unchanged, with its goroutines. What is a
-// model, with faults: the pool of each node (store), the network (network), raft
-// with the rules of its state machine (court), the clock and the process (process),
-// the device server's door with its sessions (door), and hosts (client).
+// Package replication is real, unchanged, with its goroutines. These are // models, with faults: the pool of each node
+// (store), the network (network), raft with the rules of its state machine (court), the clock and the process
+// (process), the device server's door with its sessions (door), and hosts (client).
 //
 // A run (world) lives in a bubble of testing/synctest: time stands still while any
 // goroutine can run and then jumps to the next timer. Every choice is drawn from the

@@ -206,7 +206,7 @@ func (c *overwriting) start(d *sparse) error {
 	return nil
 }
 
-// What the bytes are that a store writes to a device.
+// The kinds of bytes that a store writes to a device.
 const (
 	wroteBlocks  = iota // new blocks
 	wroteRecords        // headers and records of the log

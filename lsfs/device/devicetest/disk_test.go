@@ -315,7 +315,7 @@ func TestReadOnly(t *testing.T) {
 	}
 }
 
-// TestWriteThrough: a write through is durable, alone. What its place held before does not come back, and the writes
+// TestWriteThrough: a write through is durable, alone. The old content of its place does not come back, and the writes
 // beside it may be lost.
 func TestWriteThrough(t *testing.T) {
 	d := New(1, 1<<20)

@@ -125,7 +125,7 @@ func TestDrainNode(t *testing.T) {
 	if e := b.m.State.Events[len(b.m.State.Events)-1]; e.Code != "node-draining" || e.Severity != Warning {
 		t.Errorf("event %+v", e)
 	}
-	// What is made now is owned by the node that stays.
+	// A volume that is made now is owned by the node that stays.
 	b.ok(volumeCommand("vm2"))
 	if r := b.m.State.Volumes[1].Record; r.Owner != 2 {
 		t.Errorf("vm2 %+v", r)

@@ -109,7 +109,7 @@ func TestSetAlertReceiver(t *testing.T) {
 	if r.Least != AlertUnavailable || r.Trouble != "" || !reflect.DeepEqual(r.Told, []ToldAlert{condition("node a")}) {
 		t.Errorf("with another severity: %+v", r)
 	}
-	// What was under way to the receiver as it was says nothing of the present one.
+	// A delivery to the old receiver says nothing about the present one.
 	b.ok(&ReportAlerts{AlertReport{Receiver: "ops", Created: first.Created, Trouble: "refused"}})
 	b.refused(CodeRefused, &SetAlertReceiver{*first})
 	if r := b.m.State.AlertReceiver("ops"); r.Trouble != "" || r.Least != AlertUnavailable {

@@ -69,7 +69,7 @@ func TestArrival(t *testing.T) {
 	again("arriving")
 	refused(&OpenRestored{job, beat})
 
-	// Hosts use it. What needs all of it waits, and nothing takes its source away.
+	// Hosts use it. Commands that need all of it wait, and nothing takes its source away.
 	b.ok(see)
 	w := *volume()
 	w.Record.Epoch = 2 // it was served
@@ -99,7 +99,7 @@ func TestArrival(t *testing.T) {
 	}
 }
 
-// A volume that comes back from the trash goes on. What it still needs stays meanwhile.
+// A volume that comes back from the trash goes on. The backup that it still needs stays meanwhile.
 func TestArrivalAfterDeletion(t *testing.T) {
 	b := newBench(t)
 	id, job := b.marked(1, 2)

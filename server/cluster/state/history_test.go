@@ -7,7 +7,7 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// What is made after a recovery cannot be mistaken for what the lost nodes have made, by its id or by its content.
+// Nothing made after a recovery can be mistaken for the work of the lost nodes, by its id or by its content.
 func TestInNewHistory(t *testing.T) {
 	b, vm, _, _ := snapshotBench(t)
 	s := b.m.State

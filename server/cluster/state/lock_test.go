@@ -56,7 +56,7 @@ func TestLock(t *testing.T) {
 	}
 }
 
-// What deletes snapshots by itself leaves those that were ever locked: the clock of the node that asks may be ahead.
+// Automatic deletion leaves snapshots that were ever locked: the clock of the node that asks may be ahead.
 func TestLockStaysAmongBackups(t *testing.T) {
 	b, vm, _, _ := snapshotBench(t)
 	b.ok(backupTarget("nas"))

@@ -172,7 +172,7 @@ func TestJoinMirrors(t *testing.T) {
 			t.Errorf("volume %s has %d replicas, not %d", b.m.State.Volume(id).Name, len(r.Replicas), want)
 		}
 	}
-	// Who gave it a second copy gets another one for a node that was lost.
+	// A volume that was given a second copy gets another one for a node that was lost.
 	b.add(id, 2, 0)
 	b.ok(&RemoveNode{2})
 	b.ok(&CreateToken{JoinToken{Hash: [32]byte{4}, Role: RoleData, Expires: day.Add(time.Hour)}})
@@ -261,7 +261,7 @@ func TestCancelBehindMove(t *testing.T) {
 	checkState(t, b.m.State)
 }
 
-// What a volume's replicas have missed is known by the time they fell out of sync.
+// The time at which a replica fell out of sync tells which writes it has missed.
 func TestReplicaHistory(t *testing.T) {
 	b, id := wide(t)
 	r := b.record(id)

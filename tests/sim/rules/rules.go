@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// Built says that the binary has the switches. Whoever is built with them sets it.
+// Built says that the binary has the switches. The code of the switches sets it.
 var Built bool
 
 var off []string
