@@ -191,6 +191,9 @@ func (d *demo) start(ctx context.Context, m member) error {
 
 // startNode returns when the node's API answers.
 func (d *demo) startNode(ctx context.Context, m member) error {
+	if err := m.proc.awaitEnding(ctx); err != nil {
+		return err
+	}
 	switch m.proc.state() {
 	case processRunning:
 		return nil

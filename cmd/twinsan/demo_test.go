@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"os/exec"
@@ -358,27 +359,27 @@ func TestProcessIsNotAStranger(t *testing.T) {
 	}
 }
 
-// A process runs until its last thread has ended: until then, its ports are in use.
-func TestProcessEndsWithItsLastThread(t *testing.T) {
+// startHeadless returns a process whose first thread has ended. Its last thread ends when last is closed.
+func startHeadless(t *testing.T) (p process, last io.Closer) {
 	exe, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
 	c := exec.Command(exe)
 	c.Env = append(os.Environ(), serveVariable+"="+headless)
-	last, err := c.StdinPipe()
+	last, err = c.StdinPipe()
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := c.Start(); err != nil {
 		t.Fatal(err)
 	}
-	defer func() {
+	t.Cleanup(func() {
 		_ = c.Process.Kill()
 		_ = c.Wait()
-	}()
+	})
 	_, start := lookUp(c.Process.Pid)
-	p := process{PID: c.Process.Pid, Start: start}
+	p = process{PID: c.Process.Pid, Start: start}
 	err = lab.Until(t.Context(), time.Minute, func() error {
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.PID))
 		if err == nil && !bytes.Contains(stat, []byte(") Z ")) {
@@ -389,6 +390,40 @@ func TestProcessEndsWithItsLastThread(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	return p, last
+}
+
+// A node that was just killed is started anew, although its last threads have not ended yet.
+func TestDemoStartsEndingNode(t *testing.T) {
+	r := newRig(t, "ok")
+	up := []string{"up", "--detach", "--base-port", r.port}
+	must := func(args ...string) {
+		t.Helper()
+		if _, errs, code := r.run(args...); code != 0 {
+			t.Fatal(args, errs)
+		}
+	}
+	must(up...)
+	for _, command := range [][]string{{"start", "b"}, up} {
+		must("kill", "b")
+		old, last := startHeadless(t)
+		f := r.file()
+		*f.members()[1].proc = old
+		if err := f.save(r.dir); err != nil {
+			t.Fatal(err)
+		}
+		time.AfterFunc(300*time.Millisecond, func() { last.Close() })
+		must(command...)
+		if now := *r.file().members()[1].proc; now == old || now.state() != processRunning {
+			t.Fatalf("after %s: process %d is %s; the old one was %d", command[0], now.PID, now.state(), old.PID)
+		}
+	}
+	must("clean")
+}
+
+// A process runs until its last thread has ended: until then, its ports are in use.
+func TestProcessEndsWithItsLastThread(t *testing.T) {
+	p, last := startHeadless(t)
 	if s := p.state(); s != processRunning {
 		t.Errorf("while a thread runs: %s", s)
 	}

@@ -101,6 +101,9 @@ func (d *demo) raise(ctx context.Context, plan *demoPlan) error {
 				return fmt.Errorf("make node %s: %w", m.name, err)
 			}
 		}
+		if err := m.proc.awaitEnding(ctx); err != nil {
+			return err
+		}
 		if m.proc.state() != processGone {
 			continue
 		}

@@ -106,6 +106,29 @@ func (p process) wait(ctx context.Context, want processState) error {
 	return nil
 }
 
+// awaitEnding returns at once unless the process is ending: then it returns when the process is gone. The last threads
+// of a killed node may take a while.
+func (p process) awaitEnding(ctx context.Context) error {
+	if !p.ending() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	return p.wait(ctx, processGone)
+}
+
+// ending says whether the first thread of the process has ended, or SIGKILL is on its way (see proc_pid_status(5)).
+func (p process) ending() bool {
+	status, err := os.ReadFile("/proc/" + strconv.Itoa(p.PID) + "/status")
+	if err != nil {
+		return false
+	}
+	_, rest, _ := strings.Cut(string(status), "\nShdPnd:\t")
+	mask, _, _ := strings.Cut(rest, "\n")
+	pending, _ := strconv.ParseUint(mask, 16, 64)
+	return pending&(1<<(syscall.SIGKILL-1)) != 0 || strings.Contains(string(status), "\nState:\tZ")
+}
+
 // end stops the process: with SIGTERM, and with SIGKILL when that takes longer than grace. It returns whether it had to
 // kill.
 func (p process) end(ctx context.Context, grace time.Duration) (killed bool, err error) {
