@@ -35,7 +35,7 @@ func rotSome(s *Store, r *rig, rng *rand.Rand) {
 
 // TestModel runs random operations on a few volumes against a plain map, with
 // readers beside, the cleaner and checkpoints at random moments, deletes,
-// resizes, clean restarts, power cuts, and rot that scrub repairs from a peer. The store's // configuration is random
+// resizes, clean restarts, power cuts, and rot that scrub repairs from a peer. The store's configuration is random
 // too. For every second seed all moved blocks are cold.
 func TestModel(t *testing.T) {
 	t.Parallel()

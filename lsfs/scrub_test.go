@@ -221,7 +221,7 @@ func TestScrubCorrectsCounters(t *testing.T) {
 	}
 }
 
-// TestScrubAfterPowerCut cuts the power while checkpoints are written. Their half-written commits in // segments that
+// TestScrubAfterPowerCut cuts the power while checkpoints are written. Their half-written commits in segments that
 // hold older pages are no damage.
 func TestScrubAfterPowerCut(t *testing.T) {
 	t.Parallel()

@@ -69,7 +69,7 @@ func TestLoneUsers(t *testing.T) {
 }
 
 // A node takes the place of another one that shares a volume with it: that volume's copy goes to a third node. The
-// reasons // for a refusal are given in advance.
+// reasons for a refusal are given in advance.
 func TestReplaceByHolder(t *testing.T) {
 	t.Parallel()
 	l, nodes := trio(t)

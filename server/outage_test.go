@@ -530,7 +530,7 @@ func TestNoQuorum(t *testing.T) {
 	}
 }
 
-// A caller that asks again whether a node in maintenance may be stopped is told what has happened since.
+// A second check whether a node in maintenance may be stopped reflects the changes since the first.
 func TestMaintenanceAskedAgain(t *testing.T) {
 	t.Parallel()
 	l, nodes := trio(t)

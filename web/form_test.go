@@ -39,7 +39,7 @@ func TestDeletedVolumeLeadsToTheList(t *testing.T) {
 	wants(t, "the page of a deleted volume", code, text, 404, `<a href="/volumes">Back</a>`)
 }
 
-// A user who confirms means the volume of the question, and not another one that has got its name meanwhile.
+// A confirmation applies to the volume that was asked about, even if another volume has taken its name since.
 func TestSureOfOneVolume(t *testing.T) {
 	b, base := open(t)
 	operator := browse(t, base)

@@ -240,7 +240,7 @@ func TestForeignSites(t *testing.T) {
 	}
 }
 
-// A user who is removed, or gets another password, is out at once.
+// Removing a user or changing their password signs them out at once.
 func TestSessionEndsWithTheAccount(t *testing.T) {
 	b, base := open(t)
 	viewer := browse(t, base)

@@ -1153,7 +1153,7 @@ func TestRestoreOfAnotherNode(t *testing.T) {
 	})
 }
 
-// A loss at the target ends a restore with the way out: the rest, and a list of what is missing.
+// A restore fails on lost data, and the error says how to restore the rest and list the gaps.
 func TestRestoreSkipsLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, _, folder := pair(t)

@@ -32,7 +32,7 @@ func (m *member) settled(t testing.TB, old []byte) {
 }
 
 // The keys are replaced while nodes are killed, the leader changes, and administrators and hosts go on. The keys that a
-// // removed node has kept are worth nothing then.
+// removed node has kept are worth nothing then.
 func TestRotateUnderChangingLeader(t *testing.T) {
 	t.Parallel()
 	l, a, b, w := full(t)

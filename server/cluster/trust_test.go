@@ -75,7 +75,7 @@ func TestWithdrawnAdministrator(t *testing.T) {
 	}
 }
 
-// Repeated requests to join without a token keep out nobody who was invited.
+// Repeated requests to join without a token do not block a node that has a token.
 func TestStrangersKeepNoJoinOut(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)

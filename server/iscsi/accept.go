@@ -84,8 +84,8 @@ func (t *Target) halfOpenLocked(address netip.Addr) int {
 	return n
 }
 
-// oldestHalfOpenLocked finds the connection to close: first one that has sent no login request,
-// then the oldest.
+// oldestHalfOpenLocked finds the connection to close. It prefers a connection that has sent no login request, and
+// otherwise takes the oldest.
 func (t *Target) oldestHalfOpenLocked(match func(*connection) bool) *connection {
 	var oldest *connection
 	for _, o := range t.halfOpen {

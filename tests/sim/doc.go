@@ -1,6 +1,6 @@
 // Package sim runs a whole cluster in one process, in virtual time, from a seed.
 //
-// Package replication is real, unchanged, with its goroutines. These are // models, with faults: the pool of each node
+// Package replication is real, unchanged, with its goroutines. These are models, with faults: the pool of each node
 // (store), the network (network), raft with the rules of its state machine (court), the clock and the process
 // (process), the device server's door with its sessions (door), and hosts (client).
 //
