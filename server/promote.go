@@ -136,7 +136,7 @@ func (p *Promotion) tell(v *cluster.Volume, node *cluster.Node, at *replication.
 	}
 	for _, l := range v.Left {
 		if l.Node == node.ID {
-			p.Facts = append(p.Facts, fmt.Sprintf("it fell out of sync at %s: later writes of hosts are lost",
+			p.Facts = append(p.Facts, fmt.Sprintf("it fell out of sync at %s: what hosts wrote after that is lost",
 				l.Time.UTC().Format(time.RFC3339)))
 		}
 	}
