@@ -156,9 +156,7 @@ func killNow(ctx context.Context, m member) error {
 	if err := m.proc.signal(syscall.SIGKILL); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
-	defer cancel()
-	if err := m.proc.wait(ctx, processGone); err != nil {
+	if err := m.proc.awaitGone(ctx); err != nil {
 		return err
 	}
 	*m.proc = process{}

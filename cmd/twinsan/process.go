@@ -112,6 +112,11 @@ func (p process) awaitEnding(ctx context.Context) error {
 	if !p.ending() {
 		return nil
 	}
+	return p.awaitGone(ctx)
+}
+
+// awaitGone waits for the end of a process that was killed.
+func (p process) awaitGone(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	return p.wait(ctx, processGone)
