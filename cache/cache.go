@@ -6,6 +6,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/twinsan/twinsan/prefetch"
 )
 
 // BlockSize is the size of every cached block in bytes.
@@ -80,6 +82,12 @@ func New(bytes int64) (*Cache, error) {
 
 func (c *Cache) shard(h uint64) *shard {
 	return &c.shards[h>>c.shift] // a shift by 64 gives 0
+}
+
+// Prefetch asks for the memory that a call with this key will need soon.
+func (c *Cache) Prefetch(key uint64) {
+	h := mix(key)
+	prefetch.Line(c.shard(h).bucket(h))
 }
 
 // Get copies the bytes of the block from off on into dst, if the cache holds the block, and returns

@@ -9,6 +9,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/twinsan/twinsan/prefetch"
 )
 
 // Ways is the number of places that a fingerprint may have, and so the greatest number of
@@ -111,6 +113,14 @@ func (x *Index) locate(fp *Fingerprint) (*set, *indexLock, uint32) {
 		tag = 1
 	}
 	return &x.sets[n], &x.locks[n%uint64(len(x.locks))], tag
+}
+
+// Prefetch asks for the memory that a call with this fingerprint will need soon.
+func (x *Index) Prefetch(fp *Fingerprint) {
+	s, l, _ := x.locate(fp)
+	prefetch.Line(l)
+	prefetch.Line(&s.tags)
+	prefetch.Line(&s.high)
 }
 
 func (s *set) ref(i int) uint64 { return uint64(s.low[i]) | uint64(s.high[i])<<32 }

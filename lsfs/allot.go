@@ -146,14 +146,14 @@ func (s *allotter) near(t pages.Tree, i uint64) (b BID, alone uint32) {
 	if old == 0 {
 		return 0, 0
 	}
-	page, _, ok := s.needs.Path(s.identities, pages.EntryShift, old.slot())
-	if !ok || page == nil {
+	id := s.holdPage(old.slot())
+	if id == 0 {
 		return 0, 0
 	}
-	if b = s.allotted.slotOn(s.batch, old.slot(), page); b != 0 {
+	if b = s.slotOn(id, old.slot()); b != 0 {
 		return b, 0
 	}
-	refs := format.EntryRefs(format.EntryAt(page, int(old.slot()%format.EntriesPerPage)))
+	refs := format.EntryRefs(format.EntryAt(s.pg.Data(id), int(old.slot()%format.EntriesPerPage)))
 	if !shared && s.pg.Parents(leaf) == 1 && (refs == 1 || len(s.snapshots) == 0 && s.pg.SharedPages() == 0) {
 		return 0, 0 // the overwrite frees the old slot for the next one, or only an equal block keeps it
 	}
@@ -161,37 +161,43 @@ func (s *allotter) near(t pages.Tree, i uint64) (b BID, alone uint32) {
 	for k := range format.WordsPerPage {
 		newest = max(newest, BID(format.Word(data, k)).slot())
 	}
-	if page, _, ok = s.needs.Path(s.identities, pages.EntryShift, newest); !ok || page == nil {
+	if id = s.holdPage(newest); id == 0 {
 		return 0, 0
 	}
-	if b = s.allotted.slotOn(s.batch, newest, page); b != 0 {
+	if b = s.slotOn(id, newest); b != 0 {
 		return b, 0
 	}
 	return 0, leaf
 }
 
-// slotOn finds a free slot on the page that contains slot; 0: this page gives out none.
-func (a *allotment) slotOn(b *batch, slot uint64, page []byte) BID {
-	base := slot &^ (format.EntriesPerPage - 1)
+// holdPage holds the identity page that contains slot, and returns its id; 0: there is none, or a page is missing.
+func (s *allotter) holdPage(slot uint64) uint32 {
+	if page, _, _ := s.needs.Path(s.identities, pages.EntryShift, slot); page == nil {
+		return 0
+	}
+	id, _, _, _ := s.pg.LeafAt(s.identities, pages.EntryShift, slot)
+	return id
+}
+
+// slotOn finds a free slot on page id, which contains slot; 0: this page gives out none.
+func (s *allotter) slotOn(id uint32, slot uint64) BID {
+	a, base := &s.allotted, slot&^(format.EntriesPerPage-1)
 	if a.free != 0 && base == a.base || a.frontier < base+format.EntriesPerPage {
 		return 0
 	}
-	free, gen := b.deadSlots(base, page)
-	if free == 0 || gen >= nearGeneration {
+	slots := s.pg.Slots(id)
+	free := s.batch.freeSlots(base, slots)
+	if free == 0 || slots.Newest >= nearGeneration {
 		return 0
 	}
-	return makeBID(base+uint64(bits.TrailingZeros64(free)), gen+1)
+	return makeBID(base+uint64(bits.TrailingZeros64(free)), slots.Newest+1)
 }
 
-// deadSlots finds the free slots of a page: bit i is slot base+i. A slot that the batch has given out is not free,
-// even if its entry is not written yet. gen is the highest generation on the page.
-func (b *batch) deadSlots(base uint64, page []byte) (free uint64, gen uint16) {
-	for i := range format.EntriesPerPage {
-		e := format.EntryAt(page, i)
-		gen = max(gen, format.EntryGeneration(e))
-		if format.EntryAddr(e) != 0 {
-			continue
-		}
+// freeSlots finds the free slots of a page: bit i is slot base+i. A slot that the batch has given out is not free,
+// even if its entry is not written yet.
+func (b *batch) freeSlots(base uint64, slots pages.Slots) (free uint64) {
+	for dead := ^slots.Live; dead != 0; dead &= dead - 1 {
+		i := bits.TrailingZeros64(dead)
 		if _, given := b.find(base + uint64(i)); !given {
 			free |= 1 << i
 		}
@@ -199,7 +205,7 @@ func (b *batch) deadSlots(base uint64, page []byte) (free uint64, gen uint16) {
 	if base == 0 {
 		free &^= 1 // identity 0 is the hole
 	}
-	return free, gen
+	return free
 }
 
 // nextIdentity returns the next new identity, whether its page can be read or not.
@@ -256,7 +262,7 @@ func (s *allotter) findSparse() error {
 		data := s.pg.Data(leaf)
 		if data != nil {
 			s.pg.Hold(leaf)
-			a.take(s.batch, at, data)
+			a.take(s.batch, at, s.pg.Slots(leaf))
 		}
 		s.mu.RUnlock()
 		if data == nil {
@@ -279,8 +285,8 @@ func (s *allotter) findSparse() error {
 
 // take makes the free slots of a page the next to be given out, if it has enough of them. Slots that the batch has
 // given out are not free.
-func (a *allotment) take(b *batch, base uint64, page []byte) {
-	free, gen := b.deadSlots(base, page)
+func (a *allotment) take(b *batch, base uint64, slots pages.Slots) {
+	free, gen := b.freeSlots(base, slots), slots.Newest
 	if bits.OnesCount64(free) < format.EntriesPerPage-sparsePage || gen == generationMax ||
 		a.frontier < base+format.EntriesPerPage {
 		return

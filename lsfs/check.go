@@ -216,6 +216,9 @@ func (k *checker) walk(ctx context.Context, t pages.Tree, shift uint, name strin
 		if n := pages.CountOf(p.Kind, page[:]); count && (n != p.Count || n == 0) {
 			k.r.add("%s: page %d holds %d, counts %d", name, id, n, p.Count)
 		}
+		if count && p.Kind == format.EntryPage && !p.Slots.Describe(page[:]) {
+			k.r.add("%s: page %d has other free slots or generations than RAM says", name, id)
+		}
 		if level == 0 {
 			if f != nil {
 				f(first, id, page[:])

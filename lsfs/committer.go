@@ -144,6 +144,7 @@ func (s *Store) runBatch(refuse bool) {
 	s.nextRound()
 	b.reset()
 	s.known = b.known
+	s.foreseeProbes(b.ops)
 	if len(b.ops) > 1 {
 		s.prefetch(b.ops)
 	}
@@ -180,6 +181,7 @@ func (s *Store) runBatch(refuse bool) {
 			if s.gaps.tolerant {
 				s.ckpt.askForCut() // after it no start needs the unreadable page
 			}
+			s.foreseeApply(b)
 			if err = s.applyBatch(); err == nil {
 				s.warm()
 			}

@@ -11,11 +11,9 @@
 //
 //   - Records and payload are staged, and written to the log as one commit. Its header has
 //     its own address and a hash of the commit before.
-//   - The records are applied to the pages of maps and identities in RAM.
 //   - One flush makes the commit durable. If all its operations are Relaxed, a later flush does.
+//   - The records are applied to the pages of maps and identities in RAM.
 //   - The operations are reported as done.
-//
-// Commits of anything but writes are flushed before they are applied.
 //
 // Replay passes the same records to the same function (apply), so the two cannot drift.
 //
@@ -48,7 +46,8 @@
 //	gather.go                    how long a commit waits for more operations
 //	batch.go commit.go task.go movetask.go snapshotrecord.go  how they become a commit
 //	checkpoint.go load.go replay.go stored.go  how the state gets to a device and back
-//	fault.go fill.go             reading pages ahead of a commit; filling the index after a start
+//	fault.go foresee.go          reading pages ahead of a commit; asking for their memory
+//	fill.go                      filling frames and index after a start
 //	throttle.go admit.go reserve.go budget.go  free space, and operations that wait for it; RAM for metadata
 //	tenant.go lost.go            what package disks asks when the list of devices changes; devices that were given up
 //	volumes.go snapshot.go read.go extents.go pin.go devices.go  what callers see

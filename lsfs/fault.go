@@ -16,10 +16,10 @@ const prefetchRounds = 8
 func (s *state) prefetch(ops []*Op) {
 	for range prefetchRounds {
 		s.needs.Reset()
-		s.ways = s.ways[:0]
+		words, versions := s.ways.words[:0], s.ways.versions[:0]
 		s.mu.RLock()
 		for _, op := range ops {
-			if s.pg.Held()+2*len(s.ways) > s.pg.Frames()/4 {
+			if s.pg.Held()+2*len(words) > s.pg.Frames()/4 {
 				break // the batch ends soon (BOUNDED)
 			}
 			v := s.volumes[op.Volume]
@@ -27,8 +27,9 @@ func (s *state) prefetch(ops []*Op) {
 				!v.holds(uint64(op.Start), uint64(op.Count)) {
 				continue
 			}
+			versions = append(versions, pages.Way{Tree: v.versions, Index: uint64(op.Start) >> chunkShift})
 			if op.Count == 1 && s.pg.SharedPages() == 0 {
-				s.ways = append(s.ways, pages.Way{Tree: v.mapTree, Index: uint64(op.Start)})
+				words = append(words, pages.Way{Tree: v.mapTree, Index: uint64(op.Start)})
 			} else {
 				s.scanRange(v, uint64(op.Start), uint64(op.Start)+uint64(op.Count), pages.ParentsMax)
 			}
@@ -38,26 +39,15 @@ func (s *state) prefetch(ops []*Op) {
 				}
 			}
 		}
-		s.scanWays()
+		s.needs.Walk(versions, pages.WordShift)
+		s.needs.Walk(words, pages.WordShift)
+		s.needs.Walk(s.mappedTo(words), pages.EntryShift)
 		s.mu.RUnlock()
+		s.ways.words, s.ways.versions = words, versions
 		if len(s.needs.Missing) == 0 || s.pg.FaultAll(s.needs.Missing, true) != nil {
 			return // staging meets the error again
 		}
 	}
-}
-
-// scanWays holds the map leaves of ways, and the identity pages of the blocks that are mapped there.
-func (s *state) scanWays() {
-	s.needs.Walk(s.ways, pages.WordShift)
-	mapped := s.ways[:0] // takes the places of ways that were looked at already
-	for i := range s.ways {
-		if w := &s.ways[i]; w.Leaf != nil {
-			if b := BID(format.Word(w.Leaf, int(w.Index)&(format.WordsPerPage-1))); b != 0 {
-				mapped = append(mapped, pages.Way{Tree: s.identities, Index: b.slot()})
-			}
-		}
-	}
-	s.needs.Walk(mapped, pages.EntryShift)
 }
 
 // prefetchRecords is prefetch for records that are about to be replayed. It guesses, as the earlier records may

@@ -61,12 +61,14 @@ func (s *state) born(b BID, e *format.BlockEntry) {
 		format.Invariant("REFS", "identity %d is born twice", b)
 	}
 	s.newest = max(s.newest, b.generation())
+	highest := b.generation()
 	if gen := s.generationOfPage(b); gen > 0 && s.pg.Count(leaf) == 0 {
+		highest = max(highest, gen)
 		for i := range format.EntriesPerPage {
 			format.PutEntryGeneration(format.EntryAt(data, i), gen)
 		}
 	}
-	s.pg.Occupy(leaf)
+	s.pg.Occupy(leaf, b.slot(), highest)
 	s.refs.touch(b)
 	s.refs.moved(b, e.Addr, int32(e.Share()))
 	format.PutEntry(at, &format.Entry{Fingerprint: e.Fingerprint, Addr: e.Addr, Sum: e.Sum, Refs: 1, Len: e.Len,
@@ -186,7 +188,7 @@ func (s *state) kill(b BID, at []byte, leaf uint32) {
 	s.segs.AddLive(format.EntryAddr(at), -int32(format.EntryShare(at)))
 	format.KillEntry(at)
 	s.stored.Add(-1)
-	s.pg.Vacate(&s.identities, pages.EntryShift, b.slot(), leaf)
+	s.pg.Free(&s.identities, leaf, b.slot())
 	s.index.Remove(&fp, b.slot())
 	s.l1.Remove(uint64(b))
 }

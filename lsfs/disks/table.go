@@ -13,6 +13,7 @@ import (
 
 	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/format"
+	"github.com/twinsan/twinsan/prefetch"
 )
 
 // Segments holds the segments of all disks, numbered consecutively. Removed disks leave holes.
@@ -348,6 +349,13 @@ func (t *Segments) AddLive(a format.Addr, n int32) {
 	seg.live += uint32(n)
 	t.live.Add(int64(n))
 	t.data.Add(int64(n))
+}
+
+// Prefetch asks for the memory that AddLive will need soon.
+func (t *Segments) Prefetch(a format.Addr) {
+	if int(a.Segment()) < len(t.all) {
+		prefetch.Line(&t.all[a.Segment()])
+	}
 }
 
 // AddPages changes the number of bytes of pages that are in use in a segment.

@@ -101,7 +101,7 @@ func (pg *Pager) Rewrite(id uint32, at format.Addr, stored []byte) (live bool, e
 		pg.mu.Lock()
 		if intact && stands() && pg.Missing(id) {
 			pg.Install(id, stored)
-			pg.frameOf(pg.page(id).frame).ref.Store(false) // nobody has asked for it
+			pg.unuse(pg.page(id).frame) // nobody has asked for it
 		}
 		done := stands() && pg.Resident(id)
 		if done {

@@ -10,42 +10,74 @@ import (
 
 const slabFrames = 1024
 
-type frame struct {
-	page  uint32 // id of the page in this frame; 0: free, or content saved for a cut
-	guard uint64 // round in which the page was held last
-	ref   atomic.Bool
-}
-
-type slab struct {
-	mem    []byte
-	frames [slabFrames]frame
+// marks has two bits for each of 64 frames. Every step of a walk looks at them, so they are packed tightly enough to
+// stay in the processor's cache.
+type marks struct {
+	used atomic.Uint64 // since the hand passed the frame; readers set it too
+	held uint64        // in this round
 }
 
 // frames is the memory for the content of pages. It grows by slabs up to its bound.
 type frames struct {
-	slabs []*slab
-	spare []uint32 // free frames
-	max   int
-	hand  uint32 // of the clock that looks for pages to evict
+	slabs  [][]byte
+	pageIn []uint32 // by frame: the page in it; 0: free, or content saved for a cut
+	slots  []Slots  // by frame, for identity pages
+	marks  []marks
+	spare  []uint32 // free frames
+	held   []uint32 // frames that were held in this round; belongs to the committing role
+	max    int
+	hand   uint32 // of the clock that looks for pages to evict
 }
 
 func (fs *frames) free() {
-	for _, sl := range fs.slabs {
-		device.FreeAligned(sl.mem)
+	for _, slab := range fs.slabs {
+		device.FreeAligned(slab)
 	}
 	fs.slabs = nil
 }
 
-func (fs *frames) frameOf(f uint32) *frame { return &fs.slabs[f/slabFrames].frames[f%slabFrames] }
-
 func (fs *frames) mem(f uint32) []byte {
 	o := f % slabFrames * format.PageSize
-	return fs.slabs[f/slabFrames].mem[o : o+format.PageSize : o+format.PageSize]
+	return fs.slabs[f/slabFrames][o : o+format.PageSize : o+format.PageSize]
+}
+
+func (fs *frames) marksOf(f uint32) (m *marks, bit uint64) { return &fs.marks[f/64], 1 << (f % 64) }
+
+// use marks a frame as used, so that the hand passes it once more.
+func (fs *frames) use(f uint32) {
+	if m, bit := fs.marksOf(f); m.used.Load()&bit == 0 {
+		m.used.Or(bit)
+	}
+}
+
+// unuse takes that mark away, and says whether the frame had it.
+func (fs *frames) unuse(f uint32) bool {
+	m, bit := fs.marksOf(f)
+	return m.used.And(^bit)&bit != 0
+}
+
+// hold keeps the page in a frame from being evicted until letGo.
+func (fs *frames) hold(f uint32) {
+	if m, bit := fs.marksOf(f); m.held&bit == 0 {
+		m.held |= bit
+		fs.held = append(fs.held, f)
+	}
+}
+
+// letGo ends all holds.
+func (fs *frames) letGo() {
+	for _, f := range fs.held {
+		fs.marks[f/64].held = 0
+	}
+	fs.held = fs.held[:0]
 }
 
 func (fs *frames) addSlab() {
 	base := uint32(len(fs.slabs)) * slabFrames
-	fs.slabs = append(fs.slabs, &slab{mem: device.AlignedBuffer(slabFrames * format.PageSize)})
+	fs.slabs = append(fs.slabs, device.AlignedBuffer(slabFrames*format.PageSize))
+	fs.pageIn = append(fs.pageIn, make([]uint32, slabFrames)...)
+	fs.slots = append(fs.slots, make([]Slots, slabFrames)...)
+	fs.marks = append(fs.marks, make([]marks, slabFrames/64)...)
 	for f := base + slabFrames - 1; ; f-- {
 		if f != 0 { // frame 0 is none
 			fs.spare = append(fs.spare, f)
@@ -57,8 +89,9 @@ func (fs *frames) addSlab() {
 }
 
 func (fs *frames) release(f uint32) {
-	fr := fs.frameOf(f)
-	fr.page, fr.guard = 0, 0
+	m, bit := fs.marksOf(f)
+	m.held &^= bit
+	fs.pageIn[f] = 0
 	fs.spare = append(fs.spare, f)
 }
 
@@ -95,14 +128,13 @@ func (pg *Pager) sweep() (id uint32) {
 		if pg.hand++; total <= pg.hand {
 			pg.hand = 1
 		}
-		fr := pg.frameOf(pg.hand)
-		if !pg.evictable(fr) {
+		if !pg.evictable(pg.hand) {
 			continue
 		}
-		if !fr.ref.Swap(false) {
-			return fr.page
+		if !pg.unuse(pg.hand) {
+			return pg.pageIn[pg.hand]
 		}
-		id = cmp.Or(id, fr.page)
+		id = cmp.Or(id, pg.pageIn[pg.hand])
 	}
 	return id
 }
@@ -112,31 +144,31 @@ func (pg *Pager) sweep() (id uint32) {
 func (pg *Pager) sample() (id uint32) {
 	total := uint32(len(pg.slabs)) * slabFrames
 	for range searchSteps {
-		if pg.hand = (pg.hand + total/searchSteps + 1) % total; pg.evictable(pg.frameOf(pg.hand)) {
-			return pg.frameOf(pg.hand).page
+		if pg.hand = (pg.hand + total/searchSteps + 1) % total; pg.evictable(pg.hand) {
+			return pg.pageIn[pg.hand]
 		}
 	}
 	return 0
 }
 
-func (pg *Pager) evictable(fr *frame) bool {
-	return fr.page != 0 && fr.guard != pg.round && pg.page(fr.page).flags&(dirty|cut|staged) == 0
+func (pg *Pager) evictable(f uint32) bool {
+	m, bit := pg.marksOf(f)
+	return pg.pageIn[f] != 0 && m.held&bit == 0 && pg.page(pg.pageIn[f]).flags&(dirty|cut|staged) == 0
 }
 
 // Evict takes a page out of RAM, if it is clean and not held.
 func (pg *Pager) Evict(id uint32) {
 	p := pg.page(id)
-	if p.frame != 0 && pg.evictable(pg.frameOf(p.frame)) {
+	if p.frame != 0 && pg.evictable(p.frame) {
 		pg.release(p.frame)
 		p.frame = 0
 		pg.nUsed.Add(-1)
 	}
 }
 
-func (pg *Pager) place(id, f uint32) {
-	fr := pg.frameOf(f)
-	fr.page = id
-	fr.ref.Store(true)
+func (pg *Pager) place(id, f uint32, s Slots) {
+	pg.pageIn[f], pg.slots[f] = id, s
+	pg.use(f)
 	pg.page(id).frame = f
 	pg.nUsed.Add(1)
 }

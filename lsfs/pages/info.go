@@ -7,6 +7,7 @@ type Info struct {
 	Kind    format.PageKind
 	Parents uint32 // places that lead to it
 	Count   uint16 // words that are not zero, or live entries
+	Slots   Slots  // of a resident identity page
 	Alive   bool
 	Dirty   bool
 	// Written: the directory entry of the page agrees with these values.
@@ -16,8 +17,12 @@ type Info struct {
 // Info describes a page.
 func (pg *Pager) Info(id uint32) Info {
 	p := pg.page(id)
-	return Info{Kind: p.kind, Parents: p.parents, Count: p.count, Alive: p.flags&alive != 0, Dirty: p.flags&dirty != 0,
+	info := Info{Kind: p.kind, Parents: p.parents, Count: p.count, Alive: p.flags&alive != 0, Dirty: p.flags&dirty != 0,
 		Written: p.flags&(dirty|recount) == 0}
+	if p.frame != 0 {
+		info.Slots = pg.slots[p.frame]
+	}
+	return info
 }
 
 // Entry returns the directory entry of a page: where the newest checkpoint wrote it.
@@ -32,6 +37,9 @@ func (pg *Pager) Count(id uint32) uint16 { return pg.page(id).count }
 
 // Counted says whether the count of a page of words is known.
 func (pg *Pager) Counted(id uint32) bool { return pg.page(id).flags&counted != 0 }
+
+// Slots returns the summary of a resident identity page.
+func (pg *Pager) Slots(leaf uint32) Slots { return pg.slots[pg.page(leaf).frame] }
 
 // Kind says what a page holds.
 func (pg *Pager) Kind(id uint32) format.PageKind { return pg.page(id).kind }

@@ -64,7 +64,6 @@ type Pager struct {
 
 	frames
 	round uint64 // round of the committing role: pages held in it stay
-	held  int    // frames held in this round; belongs to the committing role
 
 	nDirty   atomic.Int64
 	nUsed    atomic.Int64
@@ -97,7 +96,7 @@ func New(mu *sync.RWMutex, disks Disks, bytes int64) *Pager {
 func (pg *Pager) clear() {
 	pg.pages, pg.dir, pg.ids, pg.dirty, pg.moved, pg.stood = nil, nil, nil, nil, nil, nil
 	pg.frames = frames{max: pg.max}
-	pg.n, pg.round, pg.held = 1, 1, 0
+	pg.n, pg.round = 1, 1
 	for _, n := range []*atomic.Int64{&pg.nDirty, &pg.nUsed, &pg.nAlive, &pg.nEntries, &pg.nShared} {
 		n.Store(0)
 	}
@@ -135,47 +134,28 @@ func (pg *Pager) Data(id uint32) []byte {
 	if p.frame == 0 {
 		return nil
 	}
-	if fr := pg.frameOf(p.frame); !fr.ref.Load() {
-		fr.ref.Store(true)
-	}
+	pg.use(p.frame)
 	return pg.mem(p.frame)
 }
 
 // Hold keeps a resident page in RAM until the next round.
 func (pg *Pager) Hold(id uint32) {
 	if p := pg.page(id); p.frame != 0 {
-		pg.holdFrame(pg.frameOf(p.frame))
+		pg.hold(p.frame)
 	}
-}
-
-func (pg *Pager) holdFrame(fr *frame) {
-	if fr.guard != pg.round {
-		fr.guard = pg.round
-		pg.held++
-	}
-}
-
-// use returns the content in a frame, and holds the frame.
-func (pg *Pager) use(f uint32) []byte {
-	fr := pg.frameOf(f)
-	if !fr.ref.Load() {
-		fr.ref.Store(true)
-	}
-	pg.holdFrame(fr)
-	return pg.mem(f)
 }
 
 // NextRound releases the pages that were held. Rounds belong to the committing role.
 func (pg *Pager) NextRound() {
 	pg.round++
-	pg.held = 0
+	pg.letGo()
 }
 
 // Round is the number of the round.
 func (pg *Pager) Round() uint64 { return pg.round }
 
 // Held is how many pages were held in this round.
-func (pg *Pager) Held() int { return pg.held }
+func (pg *Pager) Held() int { return len(pg.held) }
 
 // Create makes an empty dirty page with one parent.
 func (pg *Pager) Create(kind format.PageKind) uint32 {
@@ -192,7 +172,7 @@ func (pg *Pager) Create(kind format.PageKind) uint32 {
 	clear(pg.mem(f))
 	p := pg.page(id)
 	p.kind, p.count, p.parents, p.flags = kind, 0, 1, alive|dirty|counted
-	pg.place(id, f)
+	pg.place(id, f, Slots{})
 	pg.Hold(id)
 	pg.dirty = append(pg.dirty, id)
 	pg.nDirty.Add(1)
@@ -258,7 +238,7 @@ func (pg *Pager) Drop(id uint32) {
 	if p.frame != 0 {
 		if p.flags&cut != 0 {
 			p.old = p.frame // the checkpoint still writes it
-			pg.frameOf(p.frame).page = 0
+			pg.pageIn[p.frame] = 0
 		} else {
 			pg.release(p.frame)
 		}
@@ -281,20 +261,21 @@ func (pg *Pager) Install(id uint32, content []byte) {
 	f := pg.alloc()
 	copy(pg.mem(f), content)
 	p := pg.page(id)
-	p.count = CountOf(p.kind, content)
+	var s Slots
+	if p.kind == format.EntryPage {
+		s = SlotsOf(content)
+		p.count = s.Count()
+	} else {
+		p.count = CountOf(p.kind, content)
+	}
 	p.flags = p.flags&^unreadable | counted
-	pg.place(id, f)
+	pg.place(id, f, s)
 }
 
 // CountOf counts the words that are not zero, or the live entries.
 func CountOf(kind format.PageKind, b []byte) (n uint16) {
 	if kind == format.EntryPage {
-		for i := range format.EntriesPerPage {
-			if format.EntryAddr(format.EntryAt(b, i)) != 0 {
-				n++
-			}
-		}
-		return n
+		return SlotsOf(b).Count()
 	}
 	for i := range format.WordsPerPage {
 		if format.Word(b, i) != 0 {

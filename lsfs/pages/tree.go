@@ -214,11 +214,24 @@ func (pg *Pager) PutLeaf(t *Tree, i uint64, leaf uint32) {
 	}
 }
 
-// Occupy records that a free place of a leaf is in use now.
-func (pg *Pager) Occupy(leaf uint32) { pg.page(leaf).count++ }
+// Occupy records that a dead slot of a resident identity page is in use now. generation is the highest one that the
+// caller has written to the page.
+func (pg *Pager) Occupy(leaf uint32, slot uint64, generation uint16) {
+	p := pg.page(leaf)
+	p.count++
+	s := &pg.slots[p.frame]
+	s.Live |= 1 << (slot % format.EntriesPerPage)
+	s.Newest = max(s.Newest, generation)
+}
 
-// Vacate records that place i, in this leaf, is free now. A leaf without used places is deleted.
-func (pg *Pager) Vacate(t *Tree, shift uint, i uint64, leaf uint32) {
+// Free records that a slot of a resident identity page is dead now. A page without live slots is deleted from t.
+func (pg *Pager) Free(t *Tree, leaf uint32, slot uint64) {
+	pg.slots[pg.page(leaf).frame].Live &^= 1 << (slot % format.EntriesPerPage)
+	pg.vacate(t, EntryShift, slot, leaf)
+}
+
+// vacate records that place i, in this leaf, is free now. A leaf without used places is deleted.
+func (pg *Pager) vacate(t *Tree, shift uint, i uint64, leaf uint32) {
 	if p := pg.page(leaf); p.count > 1 {
 		p.count--
 		return
@@ -286,7 +299,7 @@ func (pg *Pager) SetWord(t *Tree, i, w uint64) (old uint64) {
 			format.Invariant("REFS", "word %d of page %d is cleared but others see it", slot, leaf)
 		}
 		format.PutWord(pg.Touch(leaf), slot, 0)
-		pg.Vacate(t, WordShift, i, leaf)
+		pg.vacate(t, WordShift, i, leaf)
 		return old
 	}
 	leaf := pg.Ensure(t, WordShift, i, format.WordPage)

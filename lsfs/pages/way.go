@@ -1,6 +1,9 @@
 package pages
 
-import "github.com/twinsan/twinsan/lsfs/format"
+import (
+	"github.com/twinsan/twinsan/lsfs/format"
+	"github.com/twinsan/twinsan/prefetch"
+)
 
 // Way is the walk from the top of a tree to the leaf of one index.
 type Way struct {
@@ -14,7 +17,8 @@ type Way struct {
 
 // Walk holds the paths of many ways, as Path does for one. All ways go down by one page before the first of them goes
 // on: the steps of different ways do not depend on each other, so the processor waits for the memory of many pages at
-// the same time. In a large pool that takes most of the time of a walk.
+// the same time. In a large pool that takes most of the time of a walk. Walk also asks for the memory of the
+// places in the leaves.
 func (n *Needs) Walk(ways []Way, shift uint) {
 	pg, left := n.pg, 0
 	for i := range ways {
@@ -45,9 +49,15 @@ func (n *Needs) Walk(ways []Way, shift uint) {
 				w.page = 0
 				continue
 			}
-			data := pg.use(w.frame)
+			pg.use(w.frame)
+			pg.hold(w.frame)
+			data := pg.mem(w.frame)
 			if w.span == shift {
 				w.Leaf, w.page = data, 0
+				prefetch.Line(&data[w.Index&(1<<shift-1)*(format.PageSize>>shift)])
+				if shift == EntryShift {
+					prefetch.Line(&pg.slots[w.frame])
+				}
 				continue
 			}
 			w.span -= 9

@@ -76,10 +76,13 @@ var allowed = map[string][]string{
 
 	"lsfs": {"lsfs/catalogue", "lsfs/pages", "lsfs/disks", "lsfs/format", "lsfs/device", "dedup", "cache",
 		"vol"},
-	"lsfs/pages":     {"lsfs/format", "lsfs/device"},
-	"lsfs/disks":     {"lsfs/format", "lsfs/device", "dedup"},
+	"lsfs/pages":     {"lsfs/format", "lsfs/device", "prefetch"},
+	"lsfs/disks":     {"lsfs/format", "lsfs/device", "dedup", "prefetch"},
 	"lsfs/catalogue": {"dedup"},
 	"lsfs/format":    {"dedup"},
+
+	"dedup": {"prefetch"},
+	"cache": {"prefetch"},
 }
 
 // doubles are test doubles beside their originals, for tests of every package. No released code may
