@@ -9,12 +9,39 @@ import (
 	"github.com/twinsan/twinsan/lsfs/pages"
 )
 
+// preloadFrom is the number of pages from which on a start reads them ahead. Operations read fewer in a moment.
+const preloadFrom = 4096
+
+// preloadPages reads all pages after a start, if they fit the frames. Random operations would read them one by one, for
+// minutes and at five times the cost. It leaves operations half of the time.
+func (s *Store) preloadPages() {
+	if n := s.pg.Pages(); n < preloadFrom || int64(s.pg.Frames()) < n {
+		return
+	}
+	began, ops := time.Now(), s.stats.ops.Load()
+	s.pg.Preload(func() bool {
+		ops = s.yield(time.Since(began), ops, s.stop)
+		began = time.Now()
+		return !s.stopping()
+	})
+}
+
+func (s *Store) stopping() bool {
+	select {
+	case <-s.stop:
+		return true
+	default:
+		return false
+	}
+}
+
 // fillIndex puts the fingerprints of stored blocks into the index after a start, the newest first, until it has seen
 // all or the index is nearly full. Until then equal blocks may be stored twice. It reads pages past the frames, which
 // are left to pages in use, and leaves operations half of the time.
 func (s *Store) fillIndex() {
 	defer close(s.filled)
 	defer s.damages.suspects.end()
+	s.preloadPages()
 	buf := device.AlignedBuffer(fillPages * format.PageSize)
 	defer device.FreeAligned(buf)
 	reads := make([]device.Read, fillPages)
@@ -25,12 +52,7 @@ func (s *Store) fillIndex() {
 	end := uint64(s.nextBID)
 	s.mu.RUnlock()
 	ops := s.stats.ops.Load()
-	for inserted < slots-slots/8 && end > 0 {
-		select {
-		case <-s.stop:
-			return
-		default:
-		}
+	for inserted < slots-slots/8 && end > 0 && !s.stopping() {
 		began := time.Now()
 		low := (end - 1) &^ (fillPages*format.EntriesPerPage - 1)
 		n, err := s.fillFrom(low, end, buf, reads, batch, s.indexPage)

@@ -216,8 +216,8 @@ func (s *loader) replayWindow(r *logReader, w *window, known uint64) (end *forma
 	return end, nil
 }
 
-// preloadPart: when replay has read one page in so many, it will need most of the others.
-const preloadPart = 16
+// preloadPart: when replay has read one page in so many, that has taken about as long as reading all in order does.
+const preloadPart = 4
 
 // preload reads all pages at once if replay needs many of them and they fit the frames. That only saves time.
 func (s *loader) preload() {
@@ -226,9 +226,7 @@ func (s *loader) preload() {
 		return
 	}
 	s.loaded = true
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.pg.Preload()
+	s.pg.Preload(func() bool { return true })
 }
 
 // replayCommit applies the records in s.scratch.

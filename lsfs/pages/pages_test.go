@@ -302,7 +302,7 @@ func TestPreload(t *testing.T) {
 	at := pg.Entry(damaged).Addr
 	good := m.pages[at]
 	m.pages[at] = make([]byte, format.PageSize)
-	pg.Preload()
+	pg.Preload(func() bool { return true })
 	if !pg.Missing(damaged) || pg.ResidentPages() != pg.Pages()-1 {
 		t.Errorf("%d of %d pages are in RAM, want all but one", pg.ResidentPages(), pg.Pages())
 	}
@@ -317,6 +317,45 @@ func TestPreload(t *testing.T) {
 	if m.held != 0 {
 		t.Errorf("%d reads hold a segment", m.held)
 	}
+}
+
+// TestPreloadBesideChanges moves a page after Preload has listed it, and evicts it. Its old place still has the old
+// content, with the right checksum.
+func TestPreloadBesideChanges(t *testing.T) {
+	var mu sync.RWMutex
+	m := &inRuns{memory: &memory{pages: map[format.Addr][]byte{}, next: format.MakeAddr(1, 0)}}
+	pg := New(&mu, m, 8<<20)
+	defer pg.Close()
+	c, tree, want := pg.Cut(), Tree{}, map[uint64]uint64{}
+	set := func(leaf, word uint64) {
+		pg.SetWord(&tree, leaf<<WordShift, word)
+		want[leaf<<WordShift] = word
+	}
+	store := func() {
+		checkpoint(m.memory, c, func() {})
+		pg.NextRound()
+		for id := uint32(1); id < pg.End(); id++ {
+			pg.Evict(id)
+		}
+	}
+	for leaf := range uint64(40) {
+		set(leaf, 1)
+	}
+	store()
+	pg.Preload(func() bool { return false })
+	if n := pg.ResidentPages(); n != 0 {
+		t.Fatalf("%d pages were read after the end", n)
+	}
+	pg.Preload(func() bool {
+		read(t, pg, tree)
+		set(20, 2)
+		store()
+		return true
+	})
+	if n := pg.ResidentPages(); n != pg.Pages()-1 {
+		t.Errorf("%d of %d pages are in RAM, want all but the one that moved", n, pg.Pages())
+	}
+	mustEqual(t, "loaded", read(t, pg, tree), want)
 }
 
 // TestRewrite makes a page dirty that is not in RAM. It is read only if the caller's copy is damaged.

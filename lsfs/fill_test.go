@@ -1,0 +1,50 @@
+package lsfs
+
+import (
+	"bytes"
+	"testing"
+
+	"github.com/twinsan/twinsan/dedup"
+	"github.com/twinsan/twinsan/lsfs/format"
+	"github.com/twinsan/twinsan/vol"
+)
+
+// TestStartReadsPages opens a pool with many leaves, and overwrites some of them at once. The others come into RAM by
+// themselves if all fit there.
+func TestStartReadsPages(t *testing.T) {
+	const leaves, changed = preloadFrom, 200
+	r := newRig(t, 1, 256<<20)
+	r.cfg.MetadataBytes = 32 << 20
+	s := r.start()
+	mustCreate(t, s, 1, leaves*format.WordsPerPage)
+	seq := vol.Seq(0)
+	write := func(c *client, leaves int, data []byte) {
+		for i := range vol.BlockNo(leaves) {
+			seq++
+			c.must(c.write(1, seq, i*format.WordsPerPage, data))
+		}
+	}
+	write(newClient(t, s), leaves, pattern(1))
+	mustClose(t, s)
+
+	for i, ram := range []int64{32 << 20, 8 << 20} {
+		r.cfg.MetadataBytes = ram
+		s = r.start()
+		data := pattern(uint64(2 + i))
+		write(newClient(t, s), changed, data)
+		<-s.filled
+		all, resident := s.pg.Pages(), s.pg.ResidentPages()
+		if fit := all*format.PageSize < ram; fit && resident != all || !fit && resident > 2*changed {
+			t.Errorf("with %d MiB, %d of %d pages are in RAM", ram>>20, resident, all)
+		}
+		got := make([]byte, dedup.BlockSize)
+		for leaf := range uint64(changed) {
+			err := s.Volume(1).Read(t.Context(), leaf*format.WordsPerPage*dedup.BlockSize, got)
+			if err != nil || !bytes.Equal(got, data) {
+				t.Fatalf("leaf %d has other content: %v", leaf, err)
+			}
+		}
+		mustCheck(t, s)
+		mustClose(t, s)
+	}
+}
