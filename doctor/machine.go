@@ -67,53 +67,6 @@ func judgeClock(state int, err error) Finding {
 	return found(OK, "", "", "set by a time service")
 }
 
-// gibibyte is the RAM for metadata that is recommended for a TiB of unique data.
-const gibibyte = vol.Size(1 << 30)
-
-func (m *Machine) memory(context.Context) []Finding {
-	text, err := m.read("proc/meminfo")
-	if err != nil {
-		return []Finding{found(Unknown, "", "", "%v", err)}
-	}
-	total, available := memoryField(text, "MemTotal"), memoryField(text, "MemAvailable")
-	if m.Witness {
-		return []Finding{found(OK, "", "", "%s; a witness takes some tens of MiB", total)}
-	}
-	s := &m.Config.Store
-	metadata := s.MetadataRAM
-	if metadata == 0 {
-		metadata = max(s.Metadata+s.Index, gibibyte)
-	}
-	wants := s.Cache + metadata
-	limit := available
-	if m.Running {
-		limit = total // the node has its share already
-	}
-	if wants > limit {
-		return []Finding{found(Wrong, "", "a smaller cache or metadata-ram in the node's file, or more RAM",
-			"the node takes %s for cache and metadata, and %s of %s are free", wants, limit, total)}
-	}
-	size := poolSize(s.Paths(), s.DeviceSize)
-	if full := size / 1024; full > metadata {
-		return []Finding{found(Advice, "",
-			"when the pool fills: metadata-ram = \""+full.String()+"\" in the node's file",
-			"%s of metadata-ram is enough for %s of unique data, and the disks have %s", metadata, metadata*1024,
-			size)}
-	}
-	return []Finding{found(OK, "", "", "%s, of which the node takes %s for cache and metadata", total, wants)}
-}
-
-// memoryField reads a field of /proc/meminfo.
-func memoryField(text, name string) vol.Size {
-	for line := range strings.Lines(text) {
-		if value, ok := strings.CutPrefix(line, name+":"); ok {
-			n, _ := strconv.ParseUint(strings.TrimSpace(strings.TrimSuffix(strings.TrimSpace(value), "kB")), 10, 53)
-			return vol.Size(n << 10)
-		}
-	}
-	return 0
-}
-
 // openFiles is LimitNOFILE of the systemd unit.
 const openFiles = 65536
 

@@ -15,6 +15,7 @@ import (
 	"github.com/google/renameio/v2"
 	"github.com/spf13/cobra"
 
+	"github.com/twinsan/twinsan/doctor"
 	"github.com/twinsan/twinsan/server/config"
 	"github.com/twinsan/twinsan/server/setup"
 	"github.com/twinsan/twinsan/vol"
@@ -29,14 +30,13 @@ type nodeFlags struct {
 	name, data, sync, management, apiAddress, metrics, socket string
 	devices, capacity, portals                                []string
 	l2                                                        string
-	deviceSize, l2Size                                        vol.Size
+	deviceSize, l2Size, metadataRAM                           vol.Size
 	wipe                                                      bool
 }
 
 // fileFlags are the flags of nodeFlags whose values are in the file, too.
-var fileFlags = []string{"name", "data-dir", "devices", "capacity-devices", "device-size", "l2", "l2-size", "sync",
-	"management", "iscsi",
-	"api-address", "socket", "metrics"}
+var fileFlags = []string{"name", "data-dir", "devices", "capacity-devices", "device-size", "l2", "l2-size",
+	"metadata-ram", "sync", "management", "iscsi", "api-address", "socket", "metrics"}
 
 func (n *nodeFlags) register(c *cobra.Command) {
 	f := c.Flags()
@@ -49,6 +49,8 @@ func (n *nodeFlags) register(c *cobra.Command) {
 	f.StringVar(&n.l2, "l2", "", "flash device or file for the second level of the cache, where the pool's disks are "+
 		"slower")
 	f.Var(&n.l2Size, "l2-size", "create the file of --l2 with this size if it is missing")
+	f.Var(&n.metadataRAM, "metadata-ram",
+		"RAM for the metadata of the pool (default: by the size of the disks, up to an eighth of the free RAM)")
 	f.StringVar(&n.sync, "sync", "", "IP[:port] of the data path between nodes: replication and leases")
 	f.StringVar(&n.management, "management", "",
 		"IP[:port] for votes and calls between nodes (default: the sync address)")
@@ -86,6 +88,10 @@ func (a setupCommands) nodeFile(c *cobra.Command, n *nodeFlags, witness bool) (*
 		f.config, err = config.Parse(f.path, old)
 		return f, err
 	}
+	inUse := old != nil && !abandoned(f.path, old)
+	if was, err := config.Parse(f.path, old); inUse && err == nil && n.metadataRAM == 0 {
+		n.metadataRAM = was.Store.MetadataRAM // the command is repeated, and the free RAM may be another by now
+	}
 	if f.config, err = n.made(f.path, witness); err != nil {
 		return nil, err
 	}
@@ -98,7 +104,7 @@ func (a setupCommands) nodeFile(c *cobra.Command, n *nodeFlags, witness bool) (*
 		if bytes.Equal(old, text) {
 			return f, nil
 		}
-		if !abandoned(f.path, old) {
+		if inUse {
 			return nil, usage("%s exists: leave out %s, or change the file", f.path, strings.Join(given, " "))
 		}
 	}
@@ -144,6 +150,10 @@ func (f *nodeFile) commit(a *app) error {
 		return fmt.Errorf("the node is made, but its file is not written: repeat the command: %w", err)
 	}
 	fmt.Fprintln(a.err, "wrote", f.path)
+	if s := &f.config.Store; len(s.Paths()) > 0 {
+		fmt.Fprintf(a.err, "the node takes up to %s of RAM for metadata and %s for its cache: that file can say otherwise\n",
+			s.MetadataRAM, s.Cache)
+	}
 	return nil
 }
 
@@ -190,6 +200,9 @@ func (n nodeFlags) made(path string, witness bool) (*config.Config, error) {
 	file.Sync.Address, file.ISCSI.Portals = n.sync, n.portals
 	file.Store.Devices, file.Store.CapacityDevices, file.Store.DeviceSize = n.devices, n.capacity, n.deviceSize
 	file.Store.L2, file.Store.L2Size = n.l2, n.l2Size
+	if file.Store.MetadataRAM = n.metadataRAM; n.metadataRAM == 0 {
+		file.Store.MetadataRAM = (&doctor.Machine{Config: file}).MetadataRAM()
+	}
 	for range 2 { // once more in its completed form, as the file has it
 		text, err := file.TOML()
 		if err != nil {

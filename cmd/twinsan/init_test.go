@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/twinsan/twinsan/doctor"
 	"github.com/twinsan/twinsan/server/config"
 )
 
@@ -99,6 +100,39 @@ func TestNodeFileThatIsThere(t *testing.T) {
 	if out, errs, code := c.run(t.Context(), newNode(dir, []string{"init", "lab"})...); code != exitDone ||
 		!strings.Contains(errs, "wrote "+path) {
 		t.Errorf("repeated: exit %d, %s%s", code, out, errs)
+	}
+}
+
+// RAM for metadata is chosen once. A repeated command does not contradict the file when it would choose otherwise.
+func TestInitChoosesRAM(t *testing.T) {
+	dir, c := t.TempDir(), newCLI(t)
+	for _, step := range []struct {
+		flags []string
+		code  int
+		says  string
+	}{
+		{[]string{"--metadata-ram", "1M"}, exitUsage, "store.metadata-ram"},
+		{[]string{"--metadata-ram", "3G"}, exitDone, "up to 3 GiB of RAM for metadata"},
+		{nil, exitRefused, "is node b of cluster lab already"},
+		{[]string{"--metadata-ram", "2G"}, exitUsage, "exists"},
+	} {
+		_, errs, code := c.run(t.Context(), newNode(dir, []string{"init", "lab"}, step.flags...)...)
+		if code != step.code || !strings.Contains(errs, step.says) {
+			t.Errorf("%q: exit %d, %s", step.flags, code, errs)
+		}
+	}
+	if file, err := config.Load(filepath.Join(dir, "twinsan.toml")); err != nil || file.Store.MetadataRAM != 3<<30 {
+		t.Errorf("%+v, %v", file, err)
+	}
+
+	flags := nodeFlags{name: "b", sync: "127.0.0.1", portals: []string{"127.0.0.1"},
+		devices: []string{filepath.Join(dir, "large")}, deviceSize: 40 << 30}
+	file, err := flags.made("", false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if want := (&doctor.Machine{Config: file}).MetadataRAM(); file.Store.MetadataRAM != want {
+		t.Errorf("%s for a disk of 40 GiB, want %s", file.Store.MetadataRAM, want)
 	}
 }
 
