@@ -15,28 +15,37 @@ import (
 // absenceRows is the name of absenceTable.
 const absenceRows = "absence"
 
+// hosts says when hosts write 4 KiB at random during an absence.
+type hosts string
+
+const (
+	hostsIdle hosts = "idle"  // not at all
+	hostsStop hosts = "stop"  // until the node starts
+	hostsGoOn hosts = "go on" // all the time
+)
+
 // absenceTable kills the node that does not own the volume, starts it again after each of the given times, and measures
-// how soon it is in sync. Hosts write 4 KiB at random all the time, or stop right before the node starts.
+// how soon it is in sync.
 func (b *bench) absenceTable(ctx context.Context) (string, error) {
 	var t strings.Builder
 	fmt.Fprintf(&t, "\nA node that was killed comes back; 4K random writes to %d MiB, 32 in flight\n\n"+
-		"| away | hosts, when it is back | missed MiB | portals open after | in sync after | writes/s before | "+
+		"| away | hosts | missed MiB | portals open after | in sync after | writes/s before | "+
 		"writes/s meanwhile | status said, of the time left |\n|--:|---|--:|--:|--:|--:|--:|--:|\n", b.sizeMiB)
 	for _, away := range strings.Split(b.away, ",") {
 		d, err := time.ParseDuration(away)
 		if err != nil {
 			return "", err
 		}
-		for _, busy := range []bool{false, true} {
-			a, err := b.absence(ctx, d, busy)
+		for _, h := range []hosts{hostsIdle, hostsStop, hostsGoOn} {
+			a, err := b.absence(ctx, d, h)
 			if err != nil {
 				return "", fmt.Errorf("away for %s: %w", d, err)
 			}
-			hosts, meanwhile := "idle", ""
-			if busy {
-				hosts, meanwhile = "write", fmt.Sprintf("%.0f", a.meanwhile)
+			meanwhile := ""
+			if h == hostsGoOn {
+				meanwhile = fmt.Sprintf("%.0f", a.meanwhile)
 			}
-			row := fmt.Sprintf("| %.0f s | %s | %d | %.1f s | %.1f s | %.0f | %s | %s |\n", d.Seconds(), hosts,
+			row := fmt.Sprintf("| %.0f s | %s | %d | %.1f s | %.1f s | %.0f | %s | %s |\n", d.Seconds(), h,
 				a.missed>>20, a.portals.Seconds(), a.took.Seconds(), a.before, meanwhile, a.said())
 			b.say("%s", strings.TrimSpace(row))
 			t.WriteString(row)
@@ -72,7 +81,7 @@ func (a *returned) said() string {
 	return fmt.Sprintf("%.1f (%.1f to %.1f)", parts[len(parts)/2], parts[0], parts[len(parts)-1])
 }
 
-func (b *bench) absence(ctx context.Context, away time.Duration, busy bool) (a returned, err error) {
+func (b *bench) absence(ctx context.Context, away time.Duration, h hosts) (a returned, err error) {
 	if b.volume, err = b.cluster.Volume(ctx, volumeName); err != nil {
 		return a, err
 	}
@@ -111,11 +120,17 @@ func (b *bench) absence(ctx context.Context, away time.Duration, busy bool) (a r
 	if a.before, err = during(func() error { return rest(b.runtime) }); err != nil {
 		return a, err
 	}
-	if _, err = during(func() error { return errors.Join(b.demo(ctx, "kill", other), rest(away)) }); err != nil {
+	leave := func() error { return errors.Join(b.demo(ctx, "kill", other), rest(away)) }
+	if h == hostsIdle {
+		err = leave()
+	} else {
+		_, err = during(leave)
+	}
+	if err != nil {
 		return a, err
 	}
 	back := func() error { return b.comeBack(ctx, other, &a) }
-	if busy {
+	if h == hostsGoOn {
 		a.meanwhile, err = during(back)
 		return a, err
 	}

@@ -78,7 +78,7 @@ type bench struct {
 }
 
 func main() {
-	b := &bench{metadataRAM: 1 << 30}
+	b := &bench{}
 	flag.StringVar(&b.root, "root", ".", "root of the source tree")
 	flag.StringVar(&b.binary, "binary", "bin/twinsan", "twinsan to measure: a release build")
 	flag.StringVar(&b.dir, "dir", "bin/bench", "directory of all devices, on the disk to measure")
@@ -97,7 +97,8 @@ func main() {
 	flag.BoolVar(&b.withBare, "bare", false, "measure writes on the bare mirror too, which has no metadata")
 	flag.StringVar(&b.beforeBinary, "before", "", "another build of twinsan, to measure in turn with -binary")
 	flag.Int64Var(&b.largeGiB, "large-gib", 64, "size of the volume, with -rows sizes")
-	flag.Var(&b.metadataRAM, "metadata-ram", "RAM of each node for metadata, with -rows sizes")
+	flag.Var(&b.metadataRAM, "metadata-ram", "RAM of each node for metadata, with -rows sizes "+
+		"(default: the choice of init for disks of twice the volume's size)")
 	role := flag.String("part", "", "what this process does for the bench that has started it")
 	flag.Parse()
 	if *role != "" {

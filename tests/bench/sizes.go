@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/twinsan/twinsan/doctor"
 	"github.com/twinsan/twinsan/server/config"
 	"github.com/twinsan/twinsan/tests/lab"
 	"github.com/twinsan/twinsan/vol"
@@ -24,11 +25,19 @@ const (
 	sizeZeros = "90"
 	// sizeRuntimes is the length of a measurement, in those of other rows: it has to include several checkpoints.
 	sizeRuntimes = 4
+	// sizeGarbage is garbage-percent of the small disks. In bytes it is half of the usual bound of disks that could
+	// hold the volume uncompressed.
+	sizeGarbage = 40
 )
 
 // sizeTable measures random writes of 4 KiB over a growing part of a volume that was written as a whole, on nodes with
-// the usual RAM for metadata.
+// -metadata-ram.
 func (b *bench) sizeTable(ctx context.Context) (_ string, err error) {
+	if b.metadataRAM == 0 {
+		file := config.Default()
+		file.Store.Devices, file.Store.DeviceSize = []string{""}, vol.Size(2*b.largeGiB)<<30
+		b.metadataRAM = (&doctor.Machine{Config: file}).MetadataRAM()
+	}
 	c, err := b.startLarge(ctx)
 	if err != nil {
 		return "", err
@@ -100,6 +109,7 @@ func restartWith(ctx context.Context, c *lab.Cluster, n lab.FileNode, ram vol.Si
 		return err
 	}
 	file.Store.MetadataRAM, file.Store.Metadata, file.Store.Index = ram, 0, 0
+	file.Store.GarbagePercent = sizeGarbage
 	text, err := file.TOML()
 	if err != nil {
 		return err
