@@ -178,6 +178,7 @@ func (r *ring) notAlone() { r.single.Store(false) }
 func (r *ring) take(reads []*Read) (left []*Read) {
 	left = reads[:0]
 	r.mu.Lock()
+	others := r.flying.Load() > 0
 	for _, q := range reads {
 		f, ok := q.Device.(ringFile)
 		if !ok || len(r.free) == 0 || r.broken {
@@ -212,7 +213,7 @@ func (r *ring) take(reads []*Read) (left []*Read) {
 		r.completes = true
 		go r.complete()
 	}
-	if r.flying.Load() > 1 {
+	if others {
 		// Other goroutines that are about to read join this call: one for many.
 		r.mu.Unlock()
 		runtime.Gosched()
