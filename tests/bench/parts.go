@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/twinsan/twinsan/lsfs/device"
@@ -59,6 +60,10 @@ func (b *bench) partTable(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	page, err := pageRead(copies[0])
+	if err != nil {
+		return "", err
+	}
 	var t strings.Builder
 	t.WriteString("| part | us, mean |\n|---|--:|\n")
 	for _, row := range []struct {
@@ -70,6 +75,7 @@ func (b *bench) partTable(ctx context.Context) (string, error) {
 		{"round trip between two processes", trip},
 		{"one copy: a trip and a flush", trip + one},
 		{"two copies: two trips and both flushes", 2*trip + two},
+		{fmt.Sprintf("processor time of a random read of 4 KiB, %d at once", mixedDepth), page},
 	} {
 		fmt.Fprintf(&t, "| %s | %d |\n", row.name, row.took.Microseconds())
 	}
@@ -107,6 +113,35 @@ func durableWrite(copies []*device.Metered) (time.Duration, error) {
 		}
 	}
 	return time.Since(began) / partWrites, nil
+}
+
+// pageRead is the processor time of this process for each read of a page, where a commit reads many together.
+func pageRead(d device.Device) (time.Duration, error) {
+	pool := device.NewReadPool(0)
+	defer pool.Close()
+	buf := device.AlignedBuffer(mixedDepth * device.Align)
+	defer device.FreeAligned(buf)
+	reads := make([]*device.Read, mixedDepth)
+	for i := range reads {
+		reads[i] = &device.Read{Device: d, P: buf[i*device.Align:][:device.Align]}
+	}
+	began := ownTime()
+	for range partWrites {
+		for _, r := range reads {
+			r.Off = rand.Int64N(partSize/device.Align) * device.Align
+		}
+		if err := pool.ReadBatch(reads); err != nil {
+			return 0, err
+		}
+	}
+	return (ownTime() - began) / (partWrites * mixedDepth), nil
+}
+
+// ownTime is the processor time of this process so far.
+func ownTime() time.Duration {
+	var use syscall.Rusage
+	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &use) // it fails for a wrong argument only
+	return time.Duration(use.Utime.Nano() + use.Stime.Nano())
 }
 
 // mixedRate is the number of reads from the first copy and durable writes to all of them in a second.
