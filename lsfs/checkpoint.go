@@ -370,6 +370,7 @@ const takeMost = 8
 
 func (c *checkpointer) writePages() error {
 	s := c.s
+	c.pages.Sort()
 	staged := c.buf[format.PageSize:]
 	ops := c.stats.ops.Load()
 	for {

@@ -1,14 +1,18 @@
 package pages
 
 import (
+	"cmp"
+	"slices"
 	"sync/atomic"
 
 	"github.com/twinsan/twinsan/lsfs/format"
+	"github.com/twinsan/twinsan/prefetch"
 )
 
 // Cut is the state of all pages at one moment. A checkpoint writes this state while the pages go on changing:
 //
 //	Begin                             the pages that are dirty become pages of the cut
+//	Sort                              they are put in order
 //	TakePages, PlacePages             until there are none left
 //	End                               the directory learns of pages that were dropped or shared
 //	TakeDirectory, PlaceDirectory     until there are none left
@@ -29,6 +33,7 @@ type Cut struct {
 
 // tally has the numbers of a page at the cut that the directory records.
 type tally struct {
+	id      uint32
 	parents uint32
 	count   uint16
 }
@@ -75,12 +80,21 @@ func (c *Cut) Begin() {
 		}
 		p.flags = p.flags&^dirty | cut
 		live = append(live, id)
-		c.tallies = append(c.tallies, tally{p.parents, p.count})
+		c.tallies = append(c.tallies, tally{id, p.parents, p.count})
 	}
 	c.list = live
 	c.left.Store(int64(len(live)))
 	pg.nDirty.Store(0)
 	c.end = pg.n
+}
+
+// Sort puts the pages of the cut in the order of their ids, so that the page table and the directory are passed from
+// front to back and not at random. It needs no lock.
+func (c *Cut) Sort() {
+	slices.SortFunc(c.tallies, func(a, b tally) int { return cmp.Compare(a.id, b.id) })
+	for i, t := range c.tallies {
+		c.list[i] = t.id
+	}
 }
 
 // TakePages copies the next pages of the cut into buf, at most limit, and returns their ids: none when all are
@@ -90,6 +104,11 @@ func (c *Cut) TakePages(buf []byte, limit int) []uint32 {
 	from := c.next + len(c.taken)
 	ids := c.list[from:min(from+limit, len(c.list))]
 	c.taken = append(c.taken, ids...)
+	for _, id := range ids {
+		if p := pg.page(id); p.old != 0 || p.frame != 0 {
+			prefetch.Line(&pg.mem(cmp.Or(p.old, p.frame))[0]) // the processor follows with the rest of the page
+		}
+	}
 	for i, id := range ids {
 		p := pg.page(id)
 		to := buf[i*format.PageSize:][:format.PageSize]

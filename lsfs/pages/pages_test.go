@@ -64,6 +64,7 @@ func checkpoint(m *memory, c *Cut, change func()) {
 	buf := make([]byte, 4*format.PageSize)
 	c.Begin()
 	change()
+	c.Sort()
 	for {
 		n := len(c.TakePages(buf, 1))
 		if n == 0 {
