@@ -34,6 +34,7 @@ type mover struct {
 	moves  []move                  // staged, with addresses relative to the write
 	filled int                     // bytes of payload staged
 	placed []move                  // written, not logged yet
+	found  format.Entry            // scratch
 	torn   *CorruptError           // a damaged commit of the segment; nil: none
 	unread time.Time               // when the first of the unread segments failed; zero: there are none
 

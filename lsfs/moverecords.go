@@ -97,8 +97,8 @@ func (c *mover) block(n uint32, bid BID, at format.Addr) error {
 	if at.Segment() != n {
 		return nil
 	}
-	var e format.Entry
-	if alive, err := c.core.entry(bid, &e, nil); !alive || err != nil || e.Addr != at {
+	e := &c.found
+	if alive, err := c.core.entry(bid, e, nil); !alive || err != nil || e.Addr != at {
 		return err
 	}
 	data := c.buf[at.Offset() : at.Offset()+uint32(e.Len)]
@@ -109,7 +109,7 @@ func (c *mover) block(n uint32, bid BID, at format.Addr) error {
 	} else if c.squeeze && sum == e.Sum && (e.Encoding == dedup.S2 || e.Encoding == dedup.Zstd) &&
 		!dedup.IsLost(e.Encoding, int(e.Len)) {
 		// A block that is stored uncompressed stays so, because its volume may ask for that.
-		err := c.packing.gather(bid, &e, data)
+		err := c.packing.gather(bid, e, data)
 		if ce := (*dedup.CorruptError)(nil); !errors.As(err, &ce) {
 			return err
 		}

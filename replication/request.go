@@ -201,11 +201,12 @@ func (b *badBlock) Unwrap() error { return ErrMedium }
 // translate keeps the errors of a Request and of its Recheck, and turns any other error into ErrMedium.
 // If the store has stopped (W6) it returns ErrUnavailable, because another path may have the data.
 func translate(err error) error {
+	if err == nil {
+		return nil // before the targets of errors.As are allocated
+	}
 	var known volumeError
 	var refused verdict
 	switch {
-	case err == nil:
-		return nil
 	case errors.As(err, &refused):
 		return refused.error
 	case errors.As(err, &known):

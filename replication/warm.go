@@ -17,8 +17,8 @@ func (w *work) warm(c *copyRef, data []byte) {
 	if c == nil || n > warmBlocks {
 		return
 	}
-	var wanted [warmBlocks]bool
-	if !c.Wanted(w.op.Start, wanted[:n]) {
+	wanted := w.wanted[:n]
+	if !c.Wanted(w.op.Start, wanted) {
 		return
 	}
 	free := w.buf[len(w.buf):cap(w.buf)]

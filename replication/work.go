@@ -4,6 +4,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/replication/link"
 	"github.com/twinsan/twinsan/vol"
@@ -32,6 +33,10 @@ type work struct {
 
 	source     vol.OpID // clone: newest committed operation of its source (C4)
 	sourceNext vol.Seq  // replica, clone that has to wait: next number of the source when it came
+
+	// Scratch of reduce and warm. As their variables these would be allocated for each write.
+	fps    [dedup.GroupBlocks]dedup.Fingerprint
+	wanted [warmBlocks]bool
 }
 
 // workClasses has the buffer sizes of the pools: n blocks may need their full length, and the encoder

@@ -229,20 +229,19 @@ func (n *Node) reduce(w *work, start vol.BlockNo, data []byte, dup, compress boo
 	d := n.reducers.get()
 	defer n.reducers.put(d)
 	w.op.Kind, w.op.Start, w.op.Count = lsfs.OpWrite, start, uint32(len(data)/dedup.BlockSize)
-	var fps [dedup.GroupBlocks]dedup.Fingerprint
 	var trial dedup.Trial
 	for len(data) > 0 {
 		group := data[:min(len(data), dedup.GroupBlocks*dedup.BlockSize)]
 		data = data[len(group):]
-		d.Fingerprints(&fps, group)
+		d.Fingerprints(&w.fps, group)
 		for i := 0; len(group) > 0; i, group = i+1, group[dedup.BlockSize:] {
 			block := group[:dedup.BlockSize]
-			b := dedup.Block{Fingerprint: fps[i]}
+			b := dedup.Block{Fingerprint: w.fps[i]}
 			var pinned lsfs.BID
 			if b.Fingerprint != (dedup.Fingerprint{}) { // the zero fingerprint means a block of zeros
 				held := false
 				if dup {
-					pinned, held = n.pool.Pin(&b.Fingerprint)
+					pinned, held = n.pool.Pin(&w.fps[i])
 				}
 				if held {
 					b.Encoding = dedup.Raw // by reference: the entry of the block identity has the real encoding
