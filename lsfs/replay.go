@@ -211,6 +211,7 @@ func (s *loader) replayWindow(r *logReader, w *window, known uint64) (end *forma
 		}
 		s.segs.Visit(x.commit.Segment)
 		s.stats.ops.Add(int64(x.commit.Records))
+		s.ckpt.bytes.Add(int64(x.commit.Total)) // BOUNDED: the next start replays it again, until there is a checkpoint
 	}
 	w.commits, w.records = w.commits[:0], w.records[:0]
 	return end, nil
