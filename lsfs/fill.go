@@ -13,7 +13,7 @@ import (
 const preloadFrom = 4096
 
 // preloadPages reads all pages after a start, if they fit the frames. Random operations would read them one by one, for
-// minutes and at five times the cost. It leaves operations half of the time.
+// minutes and at several times the cost. It leaves operations half of the time.
 func (s *Store) preloadPages() {
 	if n := s.pg.Pages(); n < preloadFrom || int64(s.pg.Frames()) < n {
 		return

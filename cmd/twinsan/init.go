@@ -151,8 +151,8 @@ func (f *nodeFile) commit(a *app) error {
 	}
 	fmt.Fprintln(a.err, "wrote", f.path)
 	if s := &f.config.Store; len(s.Paths()) > 0 {
-		fmt.Fprintf(a.err, "the node takes up to %s of RAM for metadata and %s for its cache: that file can say otherwise\n",
-			s.MetadataRAM, s.Cache)
+		fmt.Fprintf(a.err, "it gives the node up to %s of RAM for metadata, and %s for its cache\n", s.MetadataRAM,
+			s.Cache)
 	}
 	return nil
 }
