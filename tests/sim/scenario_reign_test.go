@@ -110,8 +110,16 @@ func (w *world) writeCutOff() {
 func (w *world) brokenLinks() {
 	w.clients[0].pinned(1, w.clients[0].regs[1][0], time.Minute)
 	epoch := w.court.record(1).Epoch
-	w.breakLinks()
-	time.Sleep(3 * time.Second)
+	// A failed connection counts only if it began after the peer's last greeting. So links break again at all moments
+	// of their repair.
+	for gap := 100 * time.Microsecond; gap < 200*time.Millisecond; gap += gap / 2 {
+		for range 3 {
+			w.breakLinks()
+			time.Sleep(gap)
+		}
+		time.Sleep(1500 * time.Millisecond)
+	}
+	time.Sleep(2 * time.Second)
 	if rec := w.court.record(1); rec.Epoch != epoch {
 		w.fail("L5: links broke, nobody died, and the record has changed from epoch %d to %d", epoch, rec.Epoch)
 	}
@@ -306,7 +314,13 @@ func (w *world) moveFromSlow() {
 // is ahead owns the volume, or is made equal.
 func (w *world) uneven(ahead bool) {
 	w.clients[0].pinned(1, w.clients[0].regs[1][0], time.Minute)
-	end := w.catching(func(ch replication.Change) bool { return ch.By == 3 })
+	var struck atomic.Bool // the record alone would not tell: a struck replica is back within a moment
+	end := w.catching(func(ch replication.Change) bool {
+		if len(ch.InSync) < 2 {
+			struck.Store(true)
+		}
+		return ch.By == 3
+	})
 	without := replication.NodeID(3)
 	if ahead {
 		without = 2
@@ -316,8 +330,8 @@ func (w *world) uneven(ahead bool) {
 	time.Sleep(200 * time.Millisecond)
 	w.procs[1].kill(false)
 	w.await("an owner", func() bool { return w.serves(2) || w.serves(3) })
-	if rec := w.court.record(1); !slices.Equal(rec.InSync, []replication.NodeID{2, 3}) {
-		w.fail("M3: a replica was only uneven, and is out of the in-sync set: %v", rec.InSync)
+	if rec := w.court.record(1); struck.Load() || !slices.Equal(rec.InSync, []replication.NodeID{2, 3}) {
+		w.fail("M3: a replica was only uneven, and was struck from the in-sync set, which is %v now", rec.InSync)
 	}
 	end()
 	w.mend(func() { heal(); w.revive(1) })
