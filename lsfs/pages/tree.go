@@ -214,8 +214,8 @@ func (pg *Pager) PutLeaf(t *Tree, i uint64, leaf uint32) {
 	}
 }
 
-// Occupy records that a dead slot of a resident identity page is in use now. generation is the highest one that the
-// caller has written to the page.
+// Occupy marks a slot of a resident identity page as live. The caller passes the highest generation that it has written
+// to the page.
 func (pg *Pager) Occupy(leaf uint32, slot uint64, generation uint16) {
 	p := pg.page(leaf)
 	p.count++

@@ -10,10 +10,10 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/twinsan/twinsan/lsfs/device"
+	"github.com/twinsan/twinsan/tests/lab"
 )
 
 // partRows names the table of what the parts of a write take here: the disk, and the way between two processes. No
@@ -125,7 +125,7 @@ func pageRead(d device.Device) (time.Duration, error) {
 	for i := range reads {
 		reads[i] = &device.Read{Device: d, P: buf[i*device.Align:][:device.Align]}
 	}
-	began := ownTime()
+	began := lab.OwnCPU()
 	for range partWrites {
 		for _, r := range reads {
 			r.Off = rand.Int64N(partSize/device.Align) * device.Align
@@ -134,14 +134,7 @@ func pageRead(d device.Device) (time.Duration, error) {
 			return 0, err
 		}
 	}
-	return (ownTime() - began) / (partWrites * mixedDepth), nil
-}
-
-// ownTime is the processor time of this process so far.
-func ownTime() time.Duration {
-	var use syscall.Rusage
-	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &use) // it fails for a wrong argument only
-	return time.Duration(use.Utime.Nano() + use.Stime.Nano())
+	return (lab.OwnCPU() - began) / (partWrites * mixedDepth), nil
 }
 
 // mixedRate is the number of reads from the first copy and durable writes to all of them in a second.
