@@ -111,7 +111,8 @@ func (s *resync) stored() error {
 	}
 }
 
-// takeOff waits until one more chunk or parcel may be under way.
+// takeOff waits until one more chunk or parcel may be under way. It asks the throttle last: chunks that have its leave
+// and wait for a place would all be sent at once, however low the rate is.
 func (s *resync) takeOff() error {
 	select {
 	case s.gate <- struct{}{}: // one goroutine looks at the clock for all that wait
@@ -125,13 +126,17 @@ func (s *resync) takeOff() error {
 			limit = parallelChunks
 		}
 		if s.flying.Load() < limit {
-			s.flying.Add(1)
-			return nil
+			break
 		}
 		if !pause(s.ctx, 2*time.Millisecond) {
 			return s.ctx.Err()
 		}
 	}
+	if err := s.v.node.yield(s.ctx); err != nil {
+		return err
+	}
+	s.flying.Add(1)
+	return nil
 }
 
 // begins records the chunks that have to be compared.

@@ -48,12 +48,8 @@ type chunkJob struct {
 
 // copyChunk makes one chunk of the replica's copy equal to ours (Y4).
 func (s *resync) copyChunk(c Copy, chunk uint32, locked bool) error {
-	v := s.v
 	start, end := chunkRange(chunk, c.Blocks())
 	if locked {
-		if err := v.node.yield(s.ctx); err != nil {
-			return err
-		}
 		if err := s.takeOff(); err != nil {
 			return err
 		}

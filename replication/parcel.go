@@ -162,9 +162,6 @@ func (s *resync) sendOrName(c Copy, blocks []vol.BlockNo) (again []uint32, err e
 
 // sendParcel asks which blocks the replica lacks, reads them, and sends them.
 func (s *resync) sendParcel(p *parcel) error {
-	if err := s.v.node.yield(s.ctx); err != nil {
-		return err
-	}
 	if err := s.takeOff(); err != nil {
 		return err
 	}

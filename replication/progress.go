@@ -18,8 +18,13 @@ type progress struct {
 }
 
 const (
-	progressEvery = Instant(500 * time.Millisecond)
-	progressSpan  = 2 * time.Second // the speed of this long ago counts for a third
+	progressEvery = Instant(time.Second)
+	// progressWarm is how long no speed is known. A resync begins slowly, beside a replica that has just started, and a
+	// time from that speed would be several times too long.
+	progressWarm = Instant(2500 * time.Millisecond)
+	// The speed of a span ago counts for a third. The span is an eighth of the time so far, within these bounds: the time
+	// left of a long resync should not jump with each burst of the hosts.
+	progressSpanLeast, progressSpanMost = 2 * time.Second, time.Minute
 )
 
 // measure updates the speed. It is called with each tick. The time before the first part is done does not count: many
@@ -35,9 +40,14 @@ func (p *progress) measure(now Instant) {
 	if now-p.at < progressEvery {
 		return
 	}
-	took, span := time.Duration(now-p.at).Seconds(), min(time.Duration(now-p.first), progressSpan).Seconds()
+	took := time.Duration(now - p.at).Seconds()
 	speed := float64(done-p.seen) / took
-	p.speed += (speed - p.speed) * min(took/span, 1)
+	switch span := min(max(time.Duration(now-p.first)/8, progressSpanLeast), progressSpanMost); {
+	case p.speed > 0:
+		p.speed += (speed - p.speed) * min(took/span.Seconds(), 1)
+	case now-p.first >= progressWarm:
+		p.speed = speed
+	}
 	p.at, p.seen = now, done
 }
 

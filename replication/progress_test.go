@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// The time left follows the speed of the last seconds, not that of the whole resync.
+// The time left follows the recent speed: neither that of the whole resync, nor that of its slow beginning.
 func TestTimeLeft(t *testing.T) {
 	var p progress
 	now := second
@@ -22,13 +22,14 @@ func TestTimeLeft(t *testing.T) {
 		}
 	}
 	p.total.Store(1 << 30)
-	if p.measure(now); p.left() != 0 {
-		t.Errorf("%s are left of a resync that has done nothing yet", p.left())
-	}
 	run(time.Second, 0) // the first parts are under way
-	run(time.Second, 128<<20)
-	near(7 * time.Second)
-	run(3*time.Second, 128<<20)
+	run(2*time.Second, 8<<20)
+	if p.left() != 0 {
+		t.Errorf("%s are left of a resync that has hardly begun", p.left())
+	}
+	run(1500*time.Millisecond, 128<<20)
+	near(6400 * time.Millisecond)
+	run(2500*time.Millisecond, 128<<20)
 	near(4 * time.Second)
 	run(8*time.Second, 16<<20)
 	near(24 * time.Second)
@@ -36,4 +37,10 @@ func TestTimeLeft(t *testing.T) {
 	if p.left() != 0 {
 		t.Errorf("%s are left at the end", p.left())
 	}
+	// After ten minutes, a pause of some seconds hardly changes the time.
+	p = progress{}
+	p.total.Store(1200 * 100 << 20)
+	run(10*time.Minute, 100<<20)
+	run(5*time.Second, 0)
+	near(10 * time.Minute)
 }

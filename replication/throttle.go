@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"cmp"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,11 +17,11 @@ const (
 	chunkCost = 16 << 10
 )
 
-// throttle makes resyncs give way to initiators. While initiators work, the rate of resyncs grows in
-// small steps and shrinks in large ones, so that reads and writes take at most foreTimes times as long as without a
-// resync. While a volume has only one good copy, redundancy comes first: the latency may rise to bearable. While no
-// initiator works there is no limit but ceiling. A slow resync still makes progress under writes: the replica takes the
-// live stream while it is filled (Y3), so no write makes a compared chunk different again.
+// throttle makes resyncs give way to initiators. While initiators work, the rate of resyncs shrinks when reads or
+// writes take more than foreTimes times as long as without a resync. It grows fast while they are far below that, and
+// in small steps near it. While a volume has only one good copy, redundancy comes first: the latency may rise to
+// bearable. While no initiator works there is no limit but ceiling. A slow resync still makes progress under writes:
+// the replica takes the live stream while it is filled (Y3), so no write makes a compared chunk different again.
 //
 // Call yield without a range locked, or initiators would wait as well.
 type throttle struct {
@@ -71,24 +72,39 @@ func (f *foreground) observe(at Instant, took time.Duration, running bool) {
 	}
 }
 
-// hurt returns whether the resyncs slow down initiators too much, and whether any initiators are at
-// work. Latencies up to bearable are never too much.
-func (f *foreground) hurt(at Instant, bearable time.Duration) (hurt, busy bool) {
-	busy = f.heard != 0 && at-f.heard < foreQuiet
-	usual := f.usual
-	if usual == 0 {
-		usual = foreUnknown
-	}
-	hurt = busy && f.fresh && f.now > max(foreTimes*usual, foreMin, float64(bearable))
+// strain is how a resync is felt by initiators. The greater of reads and writes counts.
+type strain int
+
+const (
+	strainNone     strain = iota // no initiator is at work
+	strainLight                  // commands take less than half of what they may
+	strainBearable               // they take no more than they may, or none was measured since the last judgement
+	strainTooMuch
+)
+
+// judge compares the latency with what commands may take. Latencies up to bearable are never too much.
+func (f *foreground) judge(at Instant, bearable time.Duration) strain {
+	fresh := f.fresh
 	f.fresh = false
-	return hurt, busy
+	most := max(foreTimes*cmp.Or(f.usual, foreUnknown), foreMin, float64(bearable))
+	switch {
+	case !f.working(at):
+		return strainNone
+	case f.now < most/2:
+		return strainLight
+	case f.now <= most || !fresh:
+		return strainBearable
+	}
+	return strainTooMuch
 }
+
+func (f *foreground) working(at Instant) bool { return f.heard != 0 && at-f.heard < foreQuiet }
 
 // working returns true if initiators are at work.
 func (t *throttle) working(at Instant) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.read.heard != 0 && at-t.read.heard < foreQuiet || t.write.heard != 0 && at-t.write.heard < foreQuiet
+	return t.read.working(at) || t.write.working(at)
 }
 
 // yielded returns true if a resync has asked for its turn just now, or an export has read. Called with mu.
@@ -116,19 +132,26 @@ func (t *throttle) judge(at Instant, lone bool) {
 	if lone {
 		bearable = time.Duration(t.bearable.Load())
 	}
-	hurtRead, readers := t.read.hurt(at, bearable)
-	hurtWrite, writers := t.write.hurt(at, bearable)
-	switch {
-	case !readers && !writers:
+	switch max(t.read.judge(at, bearable), t.write.judge(at, bearable)) {
+	case strainNone:
 		t.rate = 0
-	case hurtRead || hurtWrite:
-		if t.rate == 0 {
-			t.rate = max(achieved, ResyncFloor)
+	case strainLight:
+		t.raise(1.4, achieved)
+	case strainBearable:
+		t.raise(1.05, achieved)
+	case strainTooMuch:
+		// A resync that sends less than the floor is not the cause: a replica that has just started answers slowly.
+		if t.rate > 0 || achieved > ResyncFloor {
+			t.rate = max(cmp.Or(t.rate, achieved)*0.75, ResyncFloor)
 		}
-		t.rate = max(t.rate*0.75, ResyncFloor)
-	case t.rate > 0:
-		// Not far beyond the rate in use: an unused allowance would be no limit when one is needed.
-		t.rate = min(t.rate*1.05+1<<20, max(2*achieved, ResyncFloor+1<<20, t.rate))
+	}
+}
+
+// raise lets a limit grow, but not far beyond the rate in use: an unused allowance would be no limit when one is
+// needed. Called with mu.
+func (t *throttle) raise(times, achieved float64) {
+	if t.rate > 0 {
+		t.rate = min(t.rate*times+1<<20, max(2*achieved, ResyncFloor+1<<20, t.rate))
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -84,6 +85,45 @@ func TestThrottle(t *testing.T) {
 	}
 }
 
+// A moment in which hosts wait does not slow a resync down for long, and not at all if the resync was not its cause.
+func TestThrottleRecovers(t *testing.T) {
+	const link = float64(200 << 20)
+	takes := func(d time.Duration) func(float64) time.Duration { return func(float64) time.Duration { return d } }
+	at := 100 * second
+	th := &throttle{}
+	th.bearable.Store(int64(BearableLatency))
+	drive(th, &at, time.Second, 0, takes(time.Second/10))
+	if th.rate != 0 {
+		t.Errorf("a resync that has sent nothing is limited to %.0f MiB/s", th.rate/(1<<20))
+	}
+	drive(th, &at, 5*time.Second, link, takes(time.Second/10))
+	if th.rate != ResyncFloor {
+		t.Fatalf("Y6: the limit is %.0f MiB/s while hosts wait", th.rate/(1<<20))
+	}
+	if got := drive(th, &at, 5*time.Second, link, takes(3*time.Millisecond)); got < 0.9*link {
+		t.Errorf("%.0f MiB/s, seconds after hosts have stopped waiting", got/(1<<20))
+	}
+}
+
+// Chunks that wait for a place have no leave of the throttle yet: the chunks before them may use the allowance up.
+func TestTakeOffAsksThrottleLast(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := &Node{cfg: Config{Clock: func() Instant { return second }}}
+		n.throttle.ceiling.Store(ResyncFloor)
+		s := &resync{v: &Volume{node: n}, gate: make(chan struct{}, 1)}
+		s.ctx, s.cancel = context.WithTimeout(t.Context(), time.Minute)
+		defer s.cancel()
+		s.flying.Store(quietChunks)
+		time.AfterFunc(time.Second, func() {
+			n.throttle.charge(quietChunks * chunkBytes)
+			s.flying.Store(0)
+		})
+		if s.takeOff() == nil {
+			t.Error("Y6: a chunk goes although the allowance is used up")
+		}
+	})
+}
+
 // The latency that an export causes does not become the usual one: the export would never give way again.
 func TestThrottleExport(t *testing.T) {
 	at := second
@@ -96,7 +136,7 @@ func TestThrottleExport(t *testing.T) {
 			n.sampled(false, time.Duration(1+50*export)*time.Millisecond)
 		}
 	}
-	if hurt, _ := n.throttle.write.hurt(at, 0); !hurt {
+	if n.throttle.write.judge(at, 0) != strainTooMuch {
 		t.Errorf("usual are %.1f ms", n.throttle.write.usual/1e6)
 	}
 }
