@@ -18,6 +18,7 @@
 //	go run ./tests/bench -rows policy       the policies of volumes beside each other
 //	go run ./tests/bench -rows sizes        random writes over 1 to 64 GiB
 //	go run ./tests/bench -rows parts        what disk and loopback take by themselves
+//	go run ./tests/bench -rows trace        commits, sleeps and system calls of writes (root, perf)
 //	go run ./tests/bench -bare              writes beside a target that only mirrors
 //	go run ./tests/bench -before PROGRAM    all rows beside another build of twinsan
 //	go run ./tests/bench -profile           CPU profiles of the owner for each row
@@ -189,6 +190,7 @@ func (b *bench) tables() []table {
 		{!b.noOurs && (b.rows == transferRows || b.rows == hostRows), b.transferTable},
 		{usual("policy"), b.policyTable},
 		{b.rows == partRows, b.partTable},
+		{b.rows == traceRows, b.traceTable},
 		{b.rows == absenceRows, b.absenceTable},
 		{b.rows == sizeRows, b.sizeTable},
 	}

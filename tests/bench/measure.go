@@ -79,10 +79,14 @@ func (b *bench) measure(ctx context.Context, r row) error {
 	return nil
 }
 
+// loadFlags are the arguments of the load generator for one measurement.
+func (b *bench) loadFlags(r row, t target) []string {
+	return slices.Concat(r.flags(), []string{"--bs", r.bs, "--iodepth", fmt.Sprint(r.depth), "--sessions",
+		fmt.Sprint(r.sessions), "--size", fmt.Sprint(r.size), "--runtime", lab.Seconds(b.runtime), "--pid", t.pids},
+		t.extra, []string{t.url})
+}
+
 func (b *bench) once(ctx context.Context, r row, t target, profile bool) (*lab.Result, string, error) {
-	args := append(r.flags(), "--bs", r.bs, "--iodepth", fmt.Sprint(r.depth), "--sessions", fmt.Sprint(r.sessions),
-		"--size", fmt.Sprint(r.size), "--runtime", lab.Seconds(b.runtime), "--pid", t.pids)
-	args = append(args, t.extra...)
 	if r.access == "cached" {
 		// The first pass fills the cache and is not measured.
 		if _, err := lab.RunLoad(ctx, b.iscsiload, "--rw", "read", "--once", "--bs", "256k", "--size",
@@ -91,7 +95,7 @@ func (b *bench) once(ctx context.Context, r row, t target, profile bool) (*lab.R
 		}
 	}
 	unix.Sync() // else the kernel writes what tgt has left in its cache while another target is measured
-	l, err := lab.Start(ctx, b.iscsiload, append(args, t.url)...)
+	l, err := lab.Start(ctx, b.iscsiload, b.loadFlags(r, t)...)
 	if err != nil {
 		return nil, "", err
 	}

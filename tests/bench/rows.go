@@ -17,10 +17,14 @@ type target struct {
 	when  string   // only rows with this access: "cached", "uncached"; "" all
 	far   bool     // through the node that does not own
 	fills bool     // fill the LU through it before measuring
+
+	metrics string // URL of the owner's metrics; "": it is no twinsan
 }
 
 // ours labels the target to which all others are compared.
 const ours = "twinsan"
+
+const bareLabel = "bare mirror"
 
 // nodePIDs lists the processes of a cluster's data nodes, for the load generator.
 func nodePIDs(c *lab.Cluster) string {
@@ -36,16 +40,17 @@ func (b *bench) targets() []target {
 	if b.cluster != nil {
 		pids := nodePIDs(b.cluster)
 		all = append(all,
-			target{label: ours, url: b.cluster.URL(b.volume.Owner, b.volume.LUN), pids: pids, fills: true},
+			target{label: ours, url: b.cluster.URL(b.volume.Owner, b.volume.LUN), pids: pids, fills: true,
+				metrics: b.cluster.Node(b.volume.Owner).Metrics},
 			target{label: "twinsan, other node", url: b.cluster.URL(b.volume.Other(), b.volume.LUN), pids: pids,
 				far: true})
 	}
 	if b.before != nil {
 		all = append(all, target{label: "twinsan, before", url: b.before.URL(b.beforeVolume.Owner, b.beforeVolume.LUN),
-			pids: nodePIDs(b.before), fills: true})
+			pids: nodePIDs(b.before), fills: true, metrics: b.before.Node(b.beforeVolume.Owner).Metrics})
 	}
 	if b.bare != nil {
-		all = append(all, target{label: "bare mirror", url: b.bare.URL, pids: b.bare.PIDs, only: writes})
+		all = append(all, target{label: bareLabel, url: b.bare.URL, pids: b.bare.PIDs, only: writes})
 	}
 	if b.peer != nil {
 		pid := fmt.Sprint(b.peer.PID)

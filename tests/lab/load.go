@@ -31,6 +31,10 @@ type Result struct {
 		TargetUS    float64 `json:"target_us_per_io"`
 		TargetS     float64 `json:"target_s"`
 	} `json:"cpu"`
+	Unstopped struct { // with --stops
+		IOs int64   `json:"ios"`
+		P99 float64 `json:"p99_us"`
+	} `json:"unstopped"`
 	Errors struct {
 		SCSI  int64  `json:"scsi"`
 		Short int64  `json:"short_read"`
