@@ -19,7 +19,7 @@ func (s *Store) preloadPages() {
 		return
 	}
 	began, ops := time.Now(), s.stats.ops.Load()
-	s.pg.Preload(func() bool {
+	s.pg.Preload(1, func() bool {
 		ops = s.yield(time.Since(began), ops, s.stop)
 		began = time.Now()
 		return !s.stopping()

@@ -3,8 +3,10 @@ package lsfs
 import (
 	"bytes"
 	"testing"
+	"time"
 
 	"github.com/twinsan/twinsan/dedup"
+	"github.com/twinsan/twinsan/lsfs/device/devicetest"
 	"github.com/twinsan/twinsan/lsfs/format"
 	"github.com/twinsan/twinsan/vol"
 )
@@ -46,5 +48,44 @@ func TestStartReadsPages(t *testing.T) {
 		}
 		mustCheck(t, s)
 		mustClose(t, s)
+	}
+}
+
+// TestReplayLooksAhead starts after a power cut. A long log that changes many pages has them read in order almost from
+// its beginning. A short log does not wait for pages that it does not need.
+func TestReplayLooksAhead(t *testing.T) {
+	t.Parallel()
+	const leaves = 1024
+	for _, changed := range []int{leaves / 8, leaves / 2} {
+		r := newRig(t, 1, 256<<20)
+		r.few = shipped
+		r.few.commits = 8
+		r.opts = func(c *Config) { c.MetadataBytes, c.CheckpointInterval = 32<<20, time.Hour }
+		r.configure()
+		s := r.start()
+		mustCreate(t, s, 1, leaves*format.WordsPerPage)
+		c, seq := newClient(t, s), vol.Seq(0)
+		write := func(leaves int) {
+			for i := range vol.BlockNo(leaves) {
+				seq++
+				c.must(c.write(1, seq, i*format.WordsPerPage, pattern(uint64(seq))))
+			}
+		}
+		write(leaves)
+		if err := s.checkpoint(); err != nil {
+			t.Fatal(err)
+		}
+		write(changed)
+		crashed := r.crash(devicetest.CrashOptions{Seed: 1})
+		mustClose(t, s)
+		s, err := open(t.Context(), crashed.cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		reads, long := crashed.disks["disk0"].Counts(devicetest.Read), changed > leaves/preloadPart
+		if s.loading.loaded != long || long && reads > leaves/8 {
+			t.Errorf("%d of %d leaves changed: %d reads, all pages loaded: %v", changed, leaves, reads, s.loading.loaded)
+		}
+		s.free()
 	}
 }

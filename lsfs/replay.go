@@ -44,6 +44,7 @@ func (s *loader) replay(pos format.Position, progress uint64) (format.Position, 
 	if err := t.look(); err != nil {
 		return pos, err
 	}
+	w.first, w.last = pos.Seq, t.farthest()
 	var c format.Commit
 	for {
 		ok, err := t.next(&c)
@@ -116,6 +117,21 @@ func (t *trail) look() (err error) {
 	return err
 }
 
+// farthest returns the sequence of a commit near the end of the log, from the first headers of the segments alone. It
+// is a guess.
+func (t *trail) farthest() uint64 {
+	r := &logReader{disk: t.r.disk, buf: device.AlignedBuffer(format.PageSize), ahead: format.PageSize}
+	defer device.FreeAligned(r.buf)
+	seq := t.pos.Seq
+	for c, ok := t.start, t.starts; ok && seq < c.Seq; {
+		if seq = c.Seq; c.Next == format.NoSegment || !t.segs.Exists(c.Next) {
+			break
+		}
+		ok, _ = r.header(c.Next, 0, &c) // the replay meets an error again
+	}
+	return seq
+}
+
 // next finds the header of the commit after pos.
 func (t *trail) next(c *format.Commit) (bool, error) {
 	if t.starts && t.start.Seq == t.pos.Seq+1 && t.start.Previous == t.pos.Hash {
@@ -151,6 +167,8 @@ type window struct {
 	most    int // commits
 	commits []windowed
 	records []byte
+
+	first, last uint64 // the replay begins after the commit first, and ends near last
 }
 
 type windowed struct {
@@ -201,7 +219,7 @@ func (s *loader) replayWindow(r *logReader, w *window, known uint64) (end *forma
 		x := &w.commits[i]
 		all = append(all, w.records[x.from:x.to])
 	}
-	s.preload()
+	s.preload(w)
 	s.prefetchRecords(all)
 	for i := range w.commits {
 		x := &w.commits[i]
@@ -217,17 +235,27 @@ func (s *loader) replayWindow(r *logReader, w *window, known uint64) (end *forma
 	return end, nil
 }
 
-// preloadPart: when replay has read one page in so many, that has taken about as long as reading all in order does.
-const preloadPart = 4
+const (
+	// preloadPart: reading one page in so many, each by itself, takes about as long as reading all in order.
+	preloadPart = 4
+	// preloadSample: when replay has read one page in so many, it reckons with as many for each commit of the rest.
+	preloadSample = 32
+	// preloadReaders keeps the device busy while other readers wait for memory.
+	preloadReaders = 3
+)
 
 // preload reads all pages at once if replay needs many of them and they fit the frames. That only saves time.
-func (s *loader) preload() {
-	pages, resident := s.pg.Pages(), s.pg.ResidentPages()
-	if s.loaded || s.gaps.tolerant || resident < pages/preloadPart || int64(s.pg.Frames()) < pages {
+func (s *loader) preload(w *window) {
+	pages, needed := s.pg.Pages(), s.pg.ResidentPages()
+	if s.loaded || s.gaps.tolerant || len(w.commits) == 0 || int64(s.pg.Frames()) < pages {
 		return
 	}
-	s.loaded = true
-	s.pg.Preload(func() bool { return true })
+	if at := w.commits[0].before.Seq; pages/preloadSample <= needed && w.first < at && at < w.last {
+		needed = needed * int64(w.last-w.first) / int64(at-w.first)
+	}
+	if s.loaded = pages/preloadPart <= needed; s.loaded {
+		s.pg.Preload(preloadReaders, func() bool { return true })
+	}
 }
 
 // replayCommit applies the records in s.scratch.

@@ -19,7 +19,7 @@ func (pg *Pager) SetFrames(n int) { pg.max = n }
 func (pg *Pager) Frames() int { return pg.max }
 
 // FrameBytes is the RAM that the content of pages takes now.
-func (pg *Pager) FrameBytes() int64 { return int64(len(pg.slabs)) * slabFrames * format.PageSize }
+func (pg *Pager) FrameBytes() int64 { return int64(len(pg.slabs)) * slabBytes }
 
 // TableBytes is the RAM of the page directory.
 func (pg *Pager) TableBytes() int64 { return int64(len(pg.pages)) * perPart * EntryBytes }

@@ -8,7 +8,10 @@ import (
 	"github.com/twinsan/twinsan/lsfs/format"
 )
 
-const slabFrames = 1024
+const (
+	slabFrames = 1024
+	slabBytes  = slabFrames * format.PageSize
+)
 
 // marks has two bits for each of 64 frames. Every step of a walk looks at them, so they are packed tightly enough to
 // stay in the processor's cache.
@@ -72,18 +75,26 @@ func (fs *frames) letGo() {
 	fs.held = fs.held[:0]
 }
 
-func (fs *frames) addSlab() {
-	base := uint32(len(fs.slabs)) * slabFrames
-	fs.slabs = append(fs.slabs, device.AlignedBuffer(slabFrames*format.PageSize))
+// mayGrow says whether one more slab is within the bound.
+func (fs *frames) mayGrow() bool { return (len(fs.slabs)+1)*slabFrames <= fs.max }
+
+func (fs *frames) addSlab() { fs.spareRest(fs.attach(device.AlignedBuffer(slabBytes))) }
+
+// attach makes frames of a slab, and returns the first. None of them is spare before spareRest.
+func (fs *frames) attach(slab []byte) (first uint32) {
+	first = uint32(len(fs.slabs)) * slabFrames
+	fs.slabs = append(fs.slabs, slab)
 	fs.pageIn = append(fs.pageIn, make([]uint32, slabFrames)...)
 	fs.slots = append(fs.slots, make([]Slots, slabFrames)...)
 	fs.marks = append(fs.marks, make([]marks, slabFrames/64)...)
-	for f := base + slabFrames - 1; ; f-- {
-		if f != 0 { // frame 0 is none
+	return first
+}
+
+// spareRest makes the frames of a new slab spare that have no page.
+func (fs *frames) spareRest(first uint32) {
+	for f := first + slabFrames - 1; f >= max(first, 1); f-- { // frame 0 is none
+		if fs.pageIn[f] == 0 {
 			fs.spare = append(fs.spare, f)
-		}
-		if f == base {
-			return
 		}
 	}
 }
@@ -98,7 +109,7 @@ func (fs *frames) release(f uint32) {
 // alloc finds a frame: a free one, a new one, or that of a clean page. If it finds no page that it may evict, it goes
 // beyond the bound rather than fail. Admission before each batch keeps that rare (BOUNDED).
 func (pg *Pager) alloc() uint32 {
-	if len(pg.spare) == 0 && (len(pg.slabs)+1)*slabFrames <= pg.max {
+	if len(pg.spare) == 0 && pg.mayGrow() {
 		pg.addSlab()
 	}
 	if len(pg.spare) == 0 {

@@ -260,16 +260,28 @@ func (pg *Pager) Drop(id uint32) {
 func (pg *Pager) Install(id uint32, content []byte) {
 	f := pg.alloc()
 	copy(pg.mem(f), content)
-	p := pg.page(id)
-	var s Slots
-	if p.kind == format.EntryPage {
-		s = SlotsOf(content)
-		p.count = s.Count()
-	} else {
-		p.count = CountOf(p.kind, content)
+	pg.admit(id, f, summaryOf(pg.page(id).kind, content))
+}
+
+// summary is what a pager keeps beside the content of a page.
+type summary struct {
+	slots Slots
+	count uint16
+}
+
+func summaryOf(kind format.PageKind, content []byte) summary {
+	if kind == format.EntryPage {
+		s := SlotsOf(content)
+		return summary{s, s.Count()}
 	}
-	p.flags = p.flags&^unreadable | counted
-	pg.place(id, f, s)
+	return summary{count: CountOf(kind, content)}
+}
+
+// admit makes a page resident whose content is in a frame.
+func (pg *Pager) admit(id, f uint32, s summary) {
+	p := pg.page(id)
+	p.count, p.flags = s.count, p.flags&^unreadable|counted
+	pg.place(id, f, s.slots)
 }
 
 // CountOf counts the words that are not zero, or the live entries.

@@ -266,12 +266,32 @@ func TestSharedTreesStayApart(t *testing.T) {
 // inRuns is a memory that reads several pages at once, and counts the reads.
 type inRuns struct {
 	*memory
-	reads int
+	before func() // called once, before the next read
+	reads  int
+	mu     sync.Mutex
+}
+
+func (m *inRuns) Hold(a format.Addr) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.memory.Hold(a)
+}
+
+func (m *inRuns) Release(a format.Addr) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.memory.Release(a)
 }
 
 func (m *inRuns) Plan(r *device.Read, a format.Addr) { r.Off = int64(a) }
 
 func (m *inRuns) ReadBatch(batch []*device.Read) {
+	if f := m.before; f != nil {
+		m.before = nil
+		f()
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	for _, r := range batch {
 		m.reads++
 		for i := 0; i < len(r.P); i += format.PageSize {
@@ -303,7 +323,7 @@ func TestPreload(t *testing.T) {
 	at := pg.Entry(damaged).Addr
 	good := m.pages[at]
 	m.pages[at] = make([]byte, format.PageSize)
-	pg.Preload(func() bool { return true })
+	pg.Preload(1, func() bool { return true })
 	if !pg.Missing(damaged) || pg.ResidentPages() != pg.Pages()-1 {
 		t.Errorf("%d of %d pages are in RAM, want all but one", pg.ResidentPages(), pg.Pages())
 	}
@@ -320,7 +340,40 @@ func TestPreload(t *testing.T) {
 	}
 }
 
-// TestPreloadBesideChanges moves a page after Preload has listed it, and evicts it. Its old place still has the old
+// TestPreloadWithinBound loads the pages of several slabs with several readers, as far as the pager may grow.
+func TestPreloadWithinBound(t *testing.T) {
+	const leaves = 3500
+	for _, slabs := range []int{2, 8} {
+		var mu sync.RWMutex
+		m := &inRuns{memory: &memory{pages: map[format.Addr][]byte{}, next: format.MakeAddr(1, 0)}}
+		pg := New(&mu, m, 4*slabBytes)
+		defer pg.Close()
+		tree, want := Tree{}, map[uint64]uint64{}
+		for i := range uint64(leaves) {
+			pg.SetWord(&tree, i<<WordShift, i+1)
+			want[i<<WordShift] = i + 1
+		}
+		checkpoint(m.memory, pg.Cut(), func() {})
+		pg.NextRound()
+		for id := uint32(1); id < pg.End(); id++ {
+			pg.Evict(id)
+		}
+		pg.frames.free() // as after a start
+		pg.frames = frames{}
+		pg.SetFrames(slabs * slabFrames)
+		pg.Preload(3, func() bool { return true })
+		if all := pg.ResidentPages() == pg.Pages(); all != (slabs == 8) || pg.FrameBytes() > int64(slabs)*slabBytes {
+			t.Errorf("BOUNDED: %d of %d pages are in %d MiB, with room for %d slabs", pg.ResidentPages(), pg.Pages(),
+				pg.FrameBytes()>>20, slabs)
+		}
+		mustEqual(t, "loaded", read(t, pg, tree), want)
+		if m.held != 0 {
+			t.Errorf("%d reads hold a segment", m.held)
+		}
+	}
+}
+
+// TestPreloadBesideChanges moves a page while Preload reads it, and evicts it. Its old place still has the old
 // content, with the right checksum.
 func TestPreloadBesideChanges(t *testing.T) {
 	var mu sync.RWMutex
@@ -343,16 +396,16 @@ func TestPreloadBesideChanges(t *testing.T) {
 		set(leaf, 1)
 	}
 	store()
-	pg.Preload(func() bool { return false })
+	pg.Preload(1, func() bool { return false })
 	if n := pg.ResidentPages(); n != 0 {
 		t.Fatalf("%d pages were read after the end", n)
 	}
-	pg.Preload(func() bool {
+	m.before = func() {
 		read(t, pg, tree)
 		set(20, 2)
 		store()
-		return true
-	})
+	}
+	pg.Preload(1, func() bool { return true })
 	if n := pg.ResidentPages(); n != pg.Pages()-1 {
 		t.Errorf("%d of %d pages are in RAM, want all but the one that moved", n, pg.Pages())
 	}

@@ -3,6 +3,7 @@ package pages
 import (
 	"cmp"
 	"slices"
+	"sync"
 
 	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/format"
@@ -21,18 +22,43 @@ type standing struct {
 	format.DirEntry
 }
 
+// preloader is one reader of Preload. It fills a new slab without the lock, so that nobody waits while the kernel finds
+// the memory. Then the pager adopts the slab.
+type preloader struct {
+	pg    *Pager
+	list  []standing   // still to read, by address
+	runs  [][]standing // for this slab; the first address of each is held
+	buf   []byte       // for runsAtOnce runs
+	slab  []byte
+	pages []loaded // pages[i] is in frame i+1 of the slab: frame 0 of the first slab is none
+}
+
+// loaded is a page that was read and checked.
+type loaded struct {
+	standing
+	summary
+}
+
 // Preload reads all pages that are not in RAM, in the order of their places. That takes a fraction of the time of
 // reading each by itself. It skips pages that it cannot read or that are damaged: Fault deals with them when they are
-// needed. Between two reads it calls goOn, and it ends when that returns false or all frames are in use. Preload takes
-// the lock itself.
-func (pg *Pager) Preload(goOn func() bool) {
+// needed. So many readers work side by side. Each calls goOn before it fills a slab, and ends when that returns false
+// or all frames are in use. Preload takes the lock itself.
+func (pg *Pager) Preload(readers int, goOn func() bool) {
 	list := pg.notResident()
 	slices.SortFunc(list, func(a, b standing) int { return cmp.Compare(a.Addr, b.Addr) })
-	buf := device.AlignedBuffer(runsAtOnce * runBytes)
-	defer device.FreeAligned(buf)
-	for len(list) > 0 && pg.ResidentPages() < int64(pg.Frames()) && goOn() {
-		list = pg.preloadRuns(list, buf)
+	var all sync.WaitGroup
+	for part := range slices.Chunk(list, max(len(list)/readers+1, slabFrames)) {
+		all.Go(func() {
+			p := &preloader{pg: pg, list: part, buf: device.AlignedBuffer(runsAtOnce * runBytes)}
+			defer device.FreeAligned(p.buf)
+			for goOn() && p.plan() {
+				if p.read(); !p.adopt() {
+					return
+				}
+			}
+		})
 	}
+	all.Wait()
 }
 
 // notResident lists the pages that are not in RAM. It releases the lock after each part of the page table.
@@ -53,61 +79,88 @@ func (pg *Pager) notResident() (list []standing) {
 // stands says whether a page of the list is still at its place, and still not in RAM.
 func (pg *Pager) stands(p standing) bool { return pg.Missing(p.id) && *pg.entry(p.id) == p.DirEntry }
 
-// preloadRuns reads the first runs of a list, and returns the rest of the list.
-func (pg *Pager) preloadRuns(list []standing, buf []byte) (rest []standing) {
-	var reads [runsAtOnce]device.Read
-	var runs [runsAtOnce][]standing
-	var batch []*device.Read
-	for len(list) > 0 && len(batch) < runsAtOnce {
+// plan takes the runs of one slab from the list. It returns false if there are none.
+func (p *preloader) plan() bool {
+	pg := p.pg
+	p.runs = p.runs[:0]
+	for room := slabFrames - 1; room > 0 && len(p.list) > 0; {
+		var run []standing
 		pg.mu.RLock()
-		held := pg.stands(list[0]) && pg.disks.Hold(list[0].Addr)
+		for ; len(p.list) > 0 && len(run) < room && continues(run, p.list[0].Addr); p.list = p.list[1:] {
+			if next := p.list[0]; pg.stands(next) && (len(run) > 0 || pg.disks.Hold(next.Addr)) {
+				run = append(run, next)
+			}
+		}
 		pg.mu.RUnlock()
-		if !held {
-			list = list[1:]
-			continue
-		}
-		n := runLength(list)
-		run := list[:n]
-		list = list[n:]
-		defer pg.disks.Release(run[0].Addr)
-		i := len(batch)
-		size := int(run[n-1].Addr-run[0].Addr) + format.PageSize
-		runs[i], reads[i].P = run, buf[i*runBytes:][:size]
-		pg.disks.Plan(&reads[i], run[0].Addr)
-		batch = append(batch, &reads[i])
-	}
-	pg.disks.ReadBatch(batch)
-	for i, r := range batch {
-		if r.Err == nil {
-			pg.installRun(runs[i], r.P)
+		if len(run) > 0 {
+			p.runs, room = append(p.runs, run), room-len(run)
 		}
 	}
-	return list
+	return len(p.runs) > 0
 }
 
-// installRun installs the pages of a run from the bytes that were read.
-func (pg *Pager) installRun(run []standing, read []byte) {
-	for _, p := range run {
-		page := read[p.Addr-run[0].Addr:][:format.PageSize]
-		// CHECKED: no page is used before its checksum agrees with the directory.
-		if format.Checksum(page) != p.Sum {
-			continue
+// continues says whether the read of a run should take in the page at a later address.
+func continues(run []standing, at format.Addr) bool {
+	return len(run) == 0 || at.Segment() == run[0].Addr.Segment() && at-run[len(run)-1].Addr <= runGap &&
+		at-run[0].Addr <= runBytes-format.PageSize
+}
+
+// read fills a new slab with the intact pages of the runs.
+func (p *preloader) read() {
+	disks := p.pg.disks
+	p.slab, p.pages = device.AlignedBuffer(slabBytes), p.pages[:0]
+	var reads [runsAtOnce]device.Read
+	for runs := range slices.Chunk(p.runs, runsAtOnce) {
+		batch := make([]*device.Read, len(runs))
+		for i, run := range runs {
+			batch[i] = &reads[i]
+			batch[i].P = p.buf[i*runBytes:][:int(run[len(run)-1].Addr-run[0].Addr)+format.PageSize]
+			disks.Plan(batch[i], run[0].Addr)
 		}
-		pg.mu.Lock()
-		if pg.stands(p) {
-			pg.Install(p.id, page)
+		disks.ReadBatch(batch)
+		for i, run := range runs {
+			disks.Release(run[0].Addr)
+			if reads[i].Err == nil {
+				p.keep(run, reads[i].P)
+			}
+		}
+	}
+}
+
+// keep copies the pages of a run from the bytes that were read into the slab.
+func (p *preloader) keep(run []standing, read []byte) {
+	for _, s := range run {
+		// CHECKED: no page is used before its checksum agrees with the directory.
+		if page := read[s.Addr-run[0].Addr:][:format.PageSize]; format.Checksum(page) == s.Sum {
+			p.pages = append(p.pages, loaded{s, summaryOf(s.Kind, page)})
+			copy(p.slab[len(p.pages)*format.PageSize:], page)
+		}
+	}
+}
+
+// adopt makes the slab frames of the pager. If the pager may not grow, it copies the pages into spare
+// frames. It returns false when these have run out.
+func (p *preloader) adopt() bool {
+	pg := p.pg
+	pg.mu.Lock()
+	defer pg.mu.Unlock()
+	if !pg.mayGrow() {
+		defer device.FreeAligned(p.slab)
+		for i, page := range p.pages {
+			if len(pg.spare) > 0 && pg.stands(page.standing) {
+				pg.Install(page.id, p.slab[(i+1)*format.PageSize:][:format.PageSize])
+				pg.nReads.Add(1)
+			}
+		}
+		return len(pg.spare) > 0
+	}
+	first := pg.attach(p.slab)
+	for i, page := range p.pages {
+		if pg.stands(page.standing) {
+			pg.admit(page.id, first+1+uint32(i), page.summary)
 			pg.nReads.Add(1)
 		}
-		pg.mu.Unlock()
 	}
-}
-
-// runLength is the number of pages at the beginning of a list that one read should read.
-func runLength(list []standing) int {
-	first, n := list[0].Addr, 1
-	for n < len(list) && list[n].Addr.Segment() == first.Segment() && list[n].Addr-list[n-1].Addr <= runGap &&
-		list[n].Addr-first <= runBytes-format.PageSize {
-		n++
-	}
-	return n
+	pg.spareRest(first)
+	return true
 }
