@@ -181,7 +181,9 @@ func (s *Store) runBatch(refuse bool) {
 			if s.gaps.tolerant {
 				s.ckpt.askForCut() // after it no start needs the unreadable page
 			}
-			s.foreseeApply(b)
+			if len(b.ops) > 1 || b.ops[0].Count > 1 { // one block has no misses to overlap
+				s.foreseeApply(b)
+			}
 			if err = s.applyBatch(); err == nil {
 				s.warm()
 			}

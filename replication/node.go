@@ -62,7 +62,7 @@ type Node struct {
 
 	ctx    context.Context
 	stop   context.CancelFunc
-	group  sync.WaitGroup
+	crew   crew
 	failed atomic.Bool // this node has withdrawn (M10)
 
 	volumes atomic.Pointer[map[vol.ID]*Volume] // copy on write under mu
@@ -104,13 +104,7 @@ type Node struct {
 
 func (n *Node) now() Instant { return n.cfg.Clock() }
 
-func (n *Node) spawn(f func()) {
-	n.group.Add(1)
-	go func() {
-		defer n.group.Done()
-		f()
-	}()
-}
+func (n *Node) spawn(f func()) { n.crew.run(f) }
 
 // Volume returns the volume with the given id; nil when the cluster has none.
 func (n *Node) Volume(id vol.ID) *Volume { return (*n.volumes.Load())[id] }
@@ -127,7 +121,7 @@ func (n *Node) addInbound(l *link.Link) (older []*link.Link, ok bool) {
 	if n.ctx.Err() != nil || n.failed.Load() {
 		return nil, false
 	}
-	n.group.Add(1) // under mu, so that Close waits for the reader
+	n.crew.all.Add(1) // under mu, so that Close waits for the reader
 	links := []*link.Link{l}
 	for _, old := range *n.inbound.Load() {
 		if old.Peer == l.Peer {

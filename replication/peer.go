@@ -282,7 +282,7 @@ func (n *Node) Accept(from NodeID, c net.Conn) {
 		c.Close()
 		return
 	}
-	defer n.group.Done()
+	defer n.crew.all.Done()
 	defer close(l.Drained)
 	for _, o := range older {
 		<-o.Drained

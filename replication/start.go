@@ -41,6 +41,7 @@ func NewNode(cfg Config) *Node {
 	n.volumes.Store(&map[vol.ID]*Volume{})
 	n.peers.Store(&map[NodeID]*peer{})
 	n.ctx, n.stop = context.WithCancel(context.Background())
+	n.crew.init(n.ctx.Done())
 	n.start.ticked.Store(int64(n.now()))
 	n.beacons.newest.Store(int64(n.now()))
 	n.pool.OnCommit(n.committed)
@@ -81,5 +82,5 @@ func (n *Node) Close() {
 	for _, v := range *n.volumes.Load() {
 		v.shut(ErrUnavailable)
 	}
-	n.group.Wait()
+	n.crew.wait()
 }

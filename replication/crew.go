@@ -1,0 +1,52 @@
+package replication
+
+import (
+	"sync"
+	"sync/atomic"
+)
+
+// crew runs functions side by side, on goroutines that it uses again. A new goroutine has to grow its stack on the way
+// down to a device, which takes a twelfth of the processor time of a read.
+type crew struct {
+	all  sync.WaitGroup  // also counts the readers of accepted links
+	next chan func()     // to an idle goroutine
+	stop <-chan struct{} // ends the idle goroutines
+	idle atomic.Int32
+}
+
+// crewIdle bounds the idle goroutines. It is more than the requests that end together on a busy node.
+const crewIdle = 64
+
+func (c *crew) init(stop <-chan struct{}) { c.next, c.stop = make(chan func()), stop }
+
+// run calls f on another goroutine. It never waits.
+func (c *crew) run(f func()) {
+	select {
+	case c.next <- f:
+	default:
+		c.all.Go(func() { c.work(f) })
+	}
+}
+
+func (c *crew) work(f func()) {
+	for ; f != nil; f = c.await() {
+		f()
+	}
+}
+
+// await returns the next function, or nil if the goroutine should end.
+func (c *crew) await() func() {
+	defer c.idle.Add(-1)
+	if c.idle.Add(1) > crewIdle {
+		return nil
+	}
+	select {
+	case f := <-c.next:
+		return f
+	case <-c.stop:
+		return nil
+	}
+}
+
+// wait returns when all goroutines have ended. The caller has closed stop.
+func (c *crew) wait() { c.all.Wait() }
