@@ -54,16 +54,20 @@ type forgetful struct {
 	ending *atomic.Bool
 }
 
+// ofLog says whether a write is a commit of the log. Those of other streams have no sequence.
+func ofLog(p []byte) bool {
+	return len(p) >= format.CommitHeaderSize && string(p[:8]) == "TWCOMMIT" && binary.LittleEndian.Uint64(p[56:]) != 0
+}
+
 func (d *forgetful) WriteAt(p []byte, off int64) error {
 	if d.ending.Load() {
 		return nil // the power is gone
 	}
-	le := binary.LittleEndian
-	if len(p) >= format.CommitHeaderSize && string(p[:8]) == "TWCOMMIT" && le.Uint64(p[56:]) != 0 {
+	if ofLog(p) {
 		if d.bulk.Load() {
 			return nil
 		}
-		head := (int(le.Uint32(p[92:])) + format.PageSize - 1) &^ (format.PageSize - 1)
+		head := (int(binary.LittleEndian.Uint32(p[92:])) + format.PageSize - 1) &^ (format.PageSize - 1)
 		p = p[:min(head, len(p))]
 	}
 	return d.Device.WriteAt(p, off)

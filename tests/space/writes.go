@@ -65,6 +65,10 @@ type overwriting struct {
 	rng             *rand.Rand
 }
 
+// bulkFrom is the size of a volume whose filling is not logged on the device: that would take an hour. Checkpoints
+// follow before the kill, and the overwrites are too few to make the cleaner read that part of the log.
+const bulkFrom = 256 << 30
+
 // open makes a pool, and a volume whose blocks are all written.
 func (c *overwriting) open() (*synthetic, *sparse, error) {
 	size := max(int64(c.blocks)*dedup.BlockSize*4, 32<<30/c.scale)
@@ -77,6 +81,8 @@ func (c *overwriting) open() (*synthetic, *sparse, error) {
 		return nil, nil, err
 	}
 	_, err = y.CreateVolume(context.Background(), 1, c.blocks, [16]byte{1})
+	d.bulk.Store(c.blocks*dedup.BlockSize >= bulkFrom)
+	defer d.bulk.Store(false)
 	const run = 32 // short ones waste little of a small segment
 	for at := uint64(0); at < c.blocks && err == nil && y.failed.Load() == nil; at += run {
 		y.write(1, at, run, func(block uint64) uint64 { return block })
@@ -223,6 +229,7 @@ type sparse struct {
 	device.Device
 	bytes [wroteKinds]atomic.Int64
 	ended atomic.Bool // the power is gone: writes are dropped
+	bulk  atomic.Bool // commits of the log are dropped, and so are flushes
 
 	mu     sync.Mutex
 	stored []bool // by page: it holds something else than zeros
@@ -236,7 +243,7 @@ func (d *sparse) written() (n [wroteKinds]int64) {
 }
 
 func (d *sparse) WriteAt(p []byte, off int64) error {
-	if d.ended.Load() {
+	if d.ended.Load() || d.bulk.Load() && ofLog(p) {
 		return nil
 	}
 	d.count(p)
@@ -254,6 +261,13 @@ func (d *sparse) WriteAt(p []byte, off int64) error {
 		p, off = p[n:], off+int64(n)
 	}
 	return nil
+}
+
+func (d *sparse) Flush() error {
+	if d.bulk.Load() {
+		return nil
+	}
+	return d.Device.Flush()
 }
 
 // changes says whether a page has to be written, and notes that it is.
@@ -279,7 +293,7 @@ func (d *sparse) count(p []byte) {
 	case format.RecordDirs, format.RecordRoot:
 		kind, rest, payload = wroteRoot, wroteParity, payload-format.PageSize
 	default:
-		if le.Uint64(p[56:]) != 0 {
+		if ofLog(p) {
 			kind, rest = wroteBlocks, wroteRecords
 		}
 	}
