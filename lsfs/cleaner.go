@@ -165,7 +165,7 @@ func (c *cleaner) coming() int32 {
 // step does the most urgent work for free space: it cleans the best segment, or has a checkpoint taken that frees
 // cleaned ones. It says whether to go on.
 func (c *cleaner) step() bool {
-	l, coming := c.store.levels(), c.coming()
+	l := c.store.levels()
 	if !l.short() || l.ops != c.stall.ops {
 		c.stall.begin(l.ops)
 	}
@@ -175,6 +175,7 @@ func (c *cleaner) step() bool {
 	if l.free >= l.goal() {
 		return false
 	}
+	coming := c.coming()
 	if coming >= max(l.span/2, 1) {
 		c.store.askCheckpoint() // clean on while it is written
 	}
@@ -238,12 +239,13 @@ func (c *cleaner) cleanAhead() {
 	bound := r.Size / 100 * c.garbageMax
 	aim := bound - bound/8 // leaves room for the garbage that operations make meanwhile
 	over := aim < r.Garbage
-	if !over && !idle {
+	ample := l.goal() + 2*l.span // free segments
+	if !over && (!idle || l.free >= ample) {
 		return
 	}
 	coming := c.coming()
 	dead := r.Garbage - int64(coming)*int64(c.segs.Bytes)
-	if !over && l.free+coming >= l.goal()+2*l.span || over && dead < aim {
+	if !over && l.free+coming >= ample || over && dead < aim {
 		return // checkpoints will free enough
 	}
 	part := cleanTick / 4

@@ -231,3 +231,20 @@ func TestSlowGain(t *testing.T) {
 	}
 	mustClose(t, s)
 }
+
+// TestRoomyPoolIsNotScanned: while there is nothing to clean, the cleaner does not look at the segments. A large pool
+// has millions.
+func TestRoomyPoolIsNotScanned(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newRig(t, 1, 256<<20).start()
+		mustCreate(t, s, 1, 16)
+		c := newClient(t, s)
+		c.must(c.write(1, 1, 0, noise(1)))
+		time.Sleep(10 * cleanTick)
+		mustClose(t, s)
+		if !s.rooms().cleaner.counted.IsZero() {
+			t.Error("the cleaner has counted segments")
+		}
+	})
+}

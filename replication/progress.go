@@ -22,8 +22,8 @@ const (
 	// progressWarm is how long no speed is known. A resync begins slowly, beside a replica that has just started, and a
 	// time from that speed would be several times too long.
 	progressWarm = Instant(2500 * time.Millisecond)
-	// The speed of a span ago counts for a third. The span is an eighth of the time so far, within these bounds: the time
-	// left of a long resync should not jump with each burst of the hosts.
+	// The speed of a span ago counts for a third. The span is an eighth of the time so far, within these bounds: the
+	// time left of a long resync should not jump with each burst of the hosts.
 	progressSpanLeast, progressSpanMost = 2 * time.Second, time.Minute
 )
 

@@ -35,8 +35,8 @@ type traced struct {
 func (b *bench) traceTable(ctx context.Context) (string, error) {
 	var out strings.Builder
 	out.WriteString("\n4K random writes, durable; counts of all processes of the target, for each write\n\n" +
-		"| depth x sessions | target | IOPS | CPU us | writes in a commit | system calls | context switches | p99 us | " +
-		"writes that met a stop | p99 us of the others |\n|--:|---|--:|--:|--:|--:|--:|--:|--:|--:|\n")
+		"| depth x sessions | target | IOPS | CPU us | writes in a commit | system calls | context switches | " +
+		"p99 us | writes that met a stop | p99 us of the others |\n|--:|---|--:|--:|--:|--:|--:|--:|--:|--:|\n")
 	for _, r := range allRows(b.sizeMiB << 20) {
 		if r.kind() != writes || r.bs != "4k" {
 			continue
