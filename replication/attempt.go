@@ -111,8 +111,8 @@ func (s *resync) stored() error {
 	}
 }
 
-// takeOff waits until one more chunk or parcel may be under way. It asks the throttle last: chunks that have its leave
-// and wait for a place would all be sent at once, however low the rate is.
+// takeOff waits until one more chunk or parcel may be under way. It asks the throttle last: otherwise all chunks that
+// wait for a place would be sent at once, however low the rate is.
 func (s *resync) takeOff() error {
 	select {
 	case s.gate <- struct{}{}: // one goroutine looks at the clock for all that wait

@@ -105,7 +105,7 @@ func TestThrottleRecovers(t *testing.T) {
 	}
 }
 
-// Chunks that wait for a place have no leave of the throttle yet: the chunks before them may use the allowance up.
+// A chunk asks the throttle when it has a place: the chunks before them may use the allowance up.
 func TestTakeOffAsksThrottleLast(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := &Node{cfg: Config{Clock: func() Instant { return second }}}

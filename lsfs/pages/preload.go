@@ -138,8 +138,8 @@ func (p *preloader) keep(run []standing, read []byte) {
 	}
 }
 
-// adopt makes the slab frames of the pager. If the pager may not grow, it copies the pages into spare
-// frames. It returns false when these have run out.
+// adopt makes the slab frames of the pager. If the pager may not grow, it copies the pages into spare frames. It
+// returns false when these have run out.
 func (p *preloader) adopt() bool {
 	pg := p.pg
 	pg.mu.Lock()
