@@ -172,10 +172,7 @@ func (s *allotter) near(t pages.Tree, i uint64) (b BID, alone uint32) {
 
 // holdPage holds the identity page that contains slot, and returns its id; 0: there is none, or a page is missing.
 func (s *allotter) holdPage(slot uint64) uint32 {
-	if page, _, _ := s.needs.Path(s.identities, pages.EntryShift, slot); page == nil {
-		return 0
-	}
-	id, _, _, _ := s.pg.LeafAt(s.identities, pages.EntryShift, slot)
+	id, _ := s.needs.Path(s.identities, pages.EntryShift, slot)
 	return id
 }
 

@@ -16,10 +16,10 @@ const prefetchRounds = 8
 func (s *state) prefetch(ops []*Op) {
 	for range prefetchRounds {
 		s.needs.Reset()
-		words, versions := s.ways.words[:0], s.ways.versions[:0]
+		s.ways.reset()
 		s.mu.RLock()
 		for _, op := range ops {
-			if s.pg.Held()+2*len(words) > s.pg.Frames()/4 {
+			if s.pg.Held()+2*len(s.ways.words) > s.pg.Frames()/4 {
 				break // the batch ends soon (BOUNDED)
 			}
 			v := s.volumes[op.Volume]
@@ -27,9 +27,9 @@ func (s *state) prefetch(ops []*Op) {
 				!v.holds(uint64(op.Start), uint64(op.Count)) {
 				continue
 			}
-			versions = append(versions, pages.Way{Tree: v.versions, Index: uint64(op.Start) >> chunkShift})
+			s.ways.toVersion(v, uint64(op.Start))
 			if op.Count == 1 && s.pg.SharedPages() == 0 {
-				words = append(words, pages.Way{Tree: v.mapTree, Index: uint64(op.Start)})
+				s.ways.toWord(v, uint64(op.Start))
 			} else {
 				s.scanRange(v, uint64(op.Start), uint64(op.Start)+uint64(op.Count), pages.ParentsMax)
 			}
@@ -39,11 +39,8 @@ func (s *state) prefetch(ops []*Op) {
 				}
 			}
 		}
-		s.needs.Walk(versions, pages.WordShift)
-		s.needs.Walk(words, pages.WordShift)
-		s.needs.Walk(s.mappedTo(words), pages.EntryShift)
+		s.ways.walk(&s.needs, s.identities)
 		s.mu.RUnlock()
-		s.ways.words, s.ways.versions = words, versions
 		if len(s.needs.Missing) == 0 || s.pg.FaultAll(s.needs.Missing, true) != nil {
 			return // staging meets the error again
 		}
@@ -56,7 +53,7 @@ func (s *state) prefetchRecords(all [][]byte) {
 	s.nextRound()
 	for read := 0; read < s.pg.Frames()/4; read += len(s.needs.Missing) {
 		s.needs.Reset()
-		words, versions, born := s.ways.words[:0], s.ways.versions[:0], s.ways.born[:0]
+		s.ways.reset()
 		s.mu.RLock()
 		for _, rest := range all {
 			for len(rest) > 0 {
@@ -66,20 +63,15 @@ func (s *state) prefetchRecords(all [][]byte) {
 				}
 				rest = more
 				if v := s.plainWrite(r); v != nil {
-					at := r.Op().Start
-					versions = append(versions, pages.Way{Tree: v.versions, Index: at >> chunkShift})
-					words = append(words, pages.Way{Tree: v.mapTree, Index: at})
-					born = append(born, pages.Way{Tree: s.identities, Index: BID(r.BlockBID(0)).slot()})
+					s.ways.toVersion(v, r.Op().Start)
+					s.ways.toWord(v, r.Op().Start)
+					s.ways.toBorn(s.identities, BID(r.BlockBID(0)))
 				} else if s.scan(r) != nil {
 					break
 				}
 			}
 		}
-		s.needs.Walk(versions, pages.WordShift)
-		s.needs.Walk(words, pages.WordShift)
-		s.needs.Walk(s.mappedTo(words), pages.EntryShift)
-		s.needs.Walk(born, pages.EntryShift)
-		s.ways.words, s.ways.versions, s.ways.born = words, versions, born
+		s.ways.walk(&s.needs, s.identities)
 		s.needs.Missing = slices.DeleteFunc(s.needs.Missing, s.gaps.has)
 		s.mu.RUnlock()
 		if len(s.needs.Missing) == 0 || s.pg.Held() > s.pg.Frames()/2 || s.pg.FaultAll(s.needs.Missing, false) != nil {

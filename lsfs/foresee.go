@@ -3,7 +3,6 @@ package lsfs
 import (
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/format"
-	"github.com/twinsan/twinsan/lsfs/pages"
 )
 
 // Staging and applying a write touch some twenty cache lines all over the tables of the store. One after the other,
@@ -30,25 +29,21 @@ func (s *state) foreseeProbes(ops []*Op) {
 func (s *state) foreseeApply(b *batch) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	words, versions := s.ways.words[:0], s.ways.versions[:0]
+	s.ways.reset()
 	for _, op := range b.ops {
 		v := s.volumes[op.Volume]
 		if op.err != nil || v == nil || op.Kind != OpWrite && op.Kind != OpCopy {
 			continue
 		}
-		versions = append(versions, pages.Way{Tree: v.versions, Index: uint64(op.Start) >> chunkShift})
-		for i := range min(int(op.Count), foreseeMost-len(words)) {
-			words = append(words, pages.Way{Tree: v.mapTree, Index: uint64(op.Start) + uint64(i)})
+		s.ways.toVersion(v, uint64(op.Start))
+		for i := range min(int(op.Count), foreseeMost-len(s.ways.words)) {
+			s.ways.toWord(v, uint64(op.Start)+uint64(i))
 		}
 	}
-	s.needs.Walk(versions, pages.WordShift)
-	s.needs.Walk(words, pages.WordShift)
-	old, born := s.mappedTo(words), versions[:0]
-	s.needs.Walk(old, pages.EntryShift)
 	for i := range b.fresh[:min(len(b.fresh), foreseeMost)] {
-		born = append(born, pages.Way{Tree: s.identities, Index: b.fresh[i].bid.slot()})
+		s.ways.toBorn(s.identities, b.fresh[i].bid)
 	}
-	s.needs.Walk(born, pages.EntryShift)
+	old := s.ways.walk(&s.needs, s.identities)
 	for i := range old {
 		if w := &old[i]; w.Leaf != nil {
 			e := format.EntryAt(w.Leaf, int(w.Index%format.EntriesPerPage))
@@ -57,19 +52,4 @@ func (s *state) foreseeApply(b *batch) {
 			s.segs.Prefetch(format.EntryAddr(e))
 		}
 	}
-	s.ways.words, s.ways.versions = words, born
-}
-
-// mappedTo turns ways that were walked to words of maps into ways to the identities that these words name. The result
-// takes their memory.
-func (s *state) mappedTo(words []pages.Way) []pages.Way {
-	mapped := words[:0]
-	for i := range words {
-		if w := &words[i]; w.Leaf != nil {
-			if b := BID(format.Word(w.Leaf, int(w.Index)&(format.WordsPerPage-1))); b != 0 {
-				mapped = append(mapped, pages.Way{Tree: s.identities, Index: b.slot()})
-			}
-		}
-	}
-	return mapped
 }

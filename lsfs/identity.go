@@ -194,7 +194,7 @@ func (s *state) kill(b BID, at []byte, leaf uint32) {
 }
 
 func (s *state) scanIdentity(b BID) {
-	if _, _, ok := s.needs.Path(s.identities, pages.EntryShift, b.slot()); !ok && s.gaps.replacing {
+	if _, ok := s.needs.Path(s.identities, pages.EntryShift, b.slot()); !ok && s.gaps.replacing {
 		if leaf, first := s.pg.MissingLeaf(s.identities, pages.EntryShift, b.slot()); leaf != 0 {
 			s.gaps.canReplace(leaf, standIn{word: first})
 		}

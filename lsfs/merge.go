@@ -32,7 +32,7 @@ func (s *state) scanMerge(r format.Record) {
 	var m format.Merge
 	for i := range n {
 		r.Merge(i, &m)
-		if _, _, ok := s.needs.Path(v.mapTree, pages.WordShift, m.Block); !ok {
+		if _, ok := s.needs.Path(v.mapTree, pages.WordShift, m.Block); !ok {
 			if leaf, _ := s.pg.MissingLeaf(v.mapTree, pages.WordShift, m.Block); leaf != 0 {
 				s.mayForget(v, m.Block, leaf)
 			}

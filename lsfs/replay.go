@@ -2,6 +2,7 @@ package lsfs
 
 import (
 	"fmt"
+	"sync"
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/device"
@@ -44,7 +45,7 @@ func (s *loader) replay(pos format.Position, progress uint64) (format.Position, 
 	if err := t.look(); err != nil {
 		return pos, err
 	}
-	w.first, w.last = pos.Seq, t.farthest()
+	w.first, w.last = pos.Seq, sync.OnceValue(t.farthest)
 	var c format.Commit
 	for {
 		ok, err := t.next(&c)
@@ -168,7 +169,8 @@ type window struct {
 	commits []windowed
 	records []byte
 
-	first, last uint64 // the replay begins after the commit first, and ends near last
+	first uint64        // the replay begins after this commit
+	last  func() uint64 // and ends near this one; the first call reads the device
 }
 
 type windowed struct {
@@ -250,8 +252,8 @@ func (s *loader) preload(w *window) {
 	if s.loaded || s.gaps.tolerant || len(w.commits) == 0 || int64(s.pg.Frames()) < pages {
 		return
 	}
-	if at := w.commits[0].before.Seq; pages/preloadSample <= needed && w.first < at && at < w.last {
-		needed = needed * int64(w.last-w.first) / int64(at-w.first)
+	if at := w.commits[0].before.Seq; pages/preloadSample <= needed && w.first < at && at < w.last() {
+		needed = needed * int64(w.last()-w.first) / int64(at-w.first)
 	}
 	if s.loaded = pages/preloadPart <= needed; s.loaded {
 		s.pg.Preload(preloadReaders, func() bool { return true })

@@ -93,7 +93,7 @@ func (s *state) scanVersions(v *Volume, h format.OpHead) {
 	}
 	for c := h.Start >> chunkShift; c <= (h.Start+uint64(h.Count)-1)>>chunkShift; c = pages.NextSpan(c,
 		pages.WordShift) {
-		if _, _, ok := s.needs.Path(v.versions, pages.WordShift, c); ok {
+		if _, ok := s.needs.Path(v.versions, pages.WordShift, c); ok {
 			continue
 		}
 		if leaf, first := s.pg.MissingLeaf(v.versions, pages.WordShift, c); leaf != 0 {

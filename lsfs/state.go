@@ -43,7 +43,7 @@ type state struct {
 	pg       *pages.Pager
 	needs    pages.Needs
 	known    map[uint32]bool                             // see scanRange; nil unless a batch is staged
-	ways     struct{ words, versions, born []pages.Way } // scratch
+	ways     ways
 	words    [format.WordsPerPage]uint64                 // scratch
 	portions portions
 

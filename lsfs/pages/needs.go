@@ -40,34 +40,28 @@ func (n *Needs) Page(id uint32) []byte {
 	return data
 }
 
-// Path holds the path to index i of a tree. data is nil if the tree has no leaf there: then the subtree of 1<<span
-// indices around i is empty. ok is false if a page is missing.
-func (n *Needs) Path(t Tree, shift uint, i uint64) (data []byte, span uint, ok bool) {
+// Path holds the path to index i of a tree, and returns the id of its leaf, 0 if there is none. ok is false if a page
+// is missing.
+func (n *Needs) Path(t Tree, shift uint, i uint64) (leaf uint32, ok bool) {
 	if t.Top == 0 {
-		return nil, 64, true
+		return 0, true
 	}
-	span = shift + 9*uint(t.Height-1)
+	span := shift + 9*uint(t.Height-1)
 	if i>>span != 0 {
-		if n.Page(t.Top) == nil {
-			return nil, 0, false
-		}
-		return nil, 64, true
+		return 0, n.Page(t.Top) != nil
 	}
-	id := t.Top
-	for {
-		if data = n.Page(id); data == nil {
-			return nil, 0, false
+	for id := t.Top; id != 0; {
+		data := n.Page(id)
+		if data == nil {
+			return 0, false
 		}
 		if span == shift {
-			return data, shift, true
+			return id, true
 		}
 		span -= 9
-		w := format.Word(data, int(i>>span)&(format.WordsPerPage-1))
-		if w == 0 {
-			return nil, span, true
-		}
-		id = uint32(w)
+		id = uint32(format.Word(data, int(i>>span)&(format.WordsPerPage-1)))
 	}
+	return 0, true
 }
 
 // Inner holds the path to the leaf of index i of a tree of words, but not the leaf itself. It returns the leaf's id, 0

@@ -269,12 +269,18 @@ type summary struct {
 	count uint16
 }
 
-func summaryOf(kind format.PageKind, content []byte) summary {
+func summaryOf(kind format.PageKind, content []byte) (s summary) {
 	if kind == format.EntryPage {
-		s := SlotsOf(content)
-		return summary{s, s.Count()}
+		s.slots = SlotsOf(content)
+		s.count = s.slots.Count()
+		return s
 	}
-	return summary{count: CountOf(kind, content)}
+	for i := range format.WordsPerPage {
+		if format.Word(content, i) != 0 {
+			s.count++
+		}
+	}
+	return s
 }
 
 // admit makes a page resident whose content is in a frame.
@@ -285,14 +291,4 @@ func (pg *Pager) admit(id, f uint32, s summary) {
 }
 
 // CountOf counts the words that are not zero, or the live entries.
-func CountOf(kind format.PageKind, b []byte) (n uint16) {
-	if kind == format.EntryPage {
-		return SlotsOf(b).Count()
-	}
-	for i := range format.WordsPerPage {
-		if format.Word(b, i) != 0 {
-			n++
-		}
-	}
-	return n
-}
+func CountOf(kind format.PageKind, content []byte) uint16 { return summaryOf(kind, content).count }

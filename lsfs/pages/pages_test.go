@@ -208,8 +208,8 @@ func TestWalk(t *testing.T) {
 		held := pg.Held()
 		pg.NextRound()
 		for _, w := range ways {
-			data, _, _ := alone.Path(w.Tree, WordShift, w.Index)
-			if (data == nil) != (w.Leaf == nil) || data != nil && &data[0] != &w.Leaf[0] {
+			leaf, _ := alone.Path(w.Tree, WordShift, w.Index)
+			if (leaf == 0) != (w.Leaf == nil) || leaf != 0 && &pg.Data(leaf)[0] != &w.Leaf[0] {
 				t.Fatalf("index %d of tree %v ends elsewhere", w.Index, w.Tree)
 			}
 		}
