@@ -8,7 +8,7 @@ import (
 // crew runs functions side by side, on goroutines that it uses again. A new goroutine has to grow its stack on the way
 // down to a device, which takes a twelfth of the processor time of a read.
 type crew struct {
-	all  sync.WaitGroup  // also counts the readers of accepted links
+	all  sync.WaitGroup
 	next chan func()     // to an idle goroutine
 	stop <-chan struct{} // ends the idle goroutines
 	idle atomic.Int32
@@ -47,6 +47,10 @@ func (c *crew) await() func() {
 		return nil
 	}
 }
+
+// join makes wait wait for the caller's goroutine too, until that calls leave.
+func (c *crew) join()  { c.all.Add(1) }
+func (c *crew) leave() { c.all.Done() }
 
 // wait returns when all goroutines have ended. The caller has closed stop.
 func (c *crew) wait() { c.all.Wait() }

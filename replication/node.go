@@ -121,7 +121,7 @@ func (n *Node) addInbound(l *link.Link) (older []*link.Link, ok bool) {
 	if n.ctx.Err() != nil || n.failed.Load() {
 		return nil, false
 	}
-	n.crew.all.Add(1) // under mu, so that Close waits for the reader
+	n.crew.join() // under mu, so that Close waits for the reader
 	links := []*link.Link{l}
 	for _, old := range *n.inbound.Load() {
 		if old.Peer == l.Peer {

@@ -282,7 +282,7 @@ func (n *Node) Accept(from NodeID, c net.Conn) {
 		c.Close()
 		return
 	}
-	defer n.crew.all.Done()
+	defer n.crew.leave()
 	defer close(l.Drained)
 	for _, o := range older {
 		<-o.Drained
