@@ -33,16 +33,10 @@ type cellResult struct {
 }
 
 func (b *bench) measure(ctx context.Context, r row) error {
+	takes := func(t target) bool { return t.takes(r) }
 	var cells []*cellResult
-	var of []target
-	for _, t := range b.targets() {
-		if t.takes(r) {
-			of = append(of, t)
-			cells = append(cells, &cellResult{Row: r.name(), Depth: r.depth, Session: r.sessions, Target: t.label,
-				row: r})
-		}
-	}
-	for _, t := range of {
+	for _, t := range b.targetsThat(takes) {
+		cells = append(cells, &cellResult{Row: r.name(), Depth: r.depth, Session: r.sessions, Target: t.label, row: r})
 		if r.worn && !t.far {
 			b.say("overwriting %d MiB at random through %s", r.size>>20, t.label)
 			if _, err := lab.RunLoad(ctx, b.iscsiload, "--rw", "randwrite", "--once", "--bs", "4k", "--iodepth", "32",
@@ -51,25 +45,21 @@ func (b *bench) measure(ctx context.Context, r row) error {
 			}
 		}
 	}
-	for round := range b.rounds {
-		if err := b.findOwners(ctx); err != nil {
+	err := b.inTurns(ctx, takes, func(round, i int, t target) error {
+		result, command, err := b.once(ctx, r, t, round == 0 && b.profile && t.label == ours)
+		if err != nil {
 			return err
 		}
-		of = slices.DeleteFunc(b.targets(), func(t target) bool { return !t.takes(r) })
-		for i := range of {
-			i = (i + round) % len(of) // take turns in going first
-			t := of[i]
-			result, command, err := b.once(ctx, r, t, round == 0 && b.profile && t.label == ours)
-			if err != nil {
-				return err
-			}
-			c := cells[i]
-			c.Command = command
-			c.runs, c.Raw = append(c.runs, result), append(c.Raw, result.Raw)
-			_, p99 := latency(r, result)
-			b.say("%-24s depth %2d x %d  %-20s %9.0f IOPS %8.1f MiB/s, p99 %s us, %7.1f us/IO", c.Row, c.Depth,
-				c.Session, c.Target, result.IOPS, result.MiBs, p99, result.CPU.TargetUS)
-		}
+		c := cells[i]
+		c.Command = command
+		c.runs, c.Raw = append(c.runs, result), append(c.Raw, result.Raw)
+		_, p99 := latency(r, result)
+		b.say("%-24s depth %2d x %d  %-20s %9.0f IOPS %8.1f MiB/s, p99 %s us, %7.1f us/IO", c.Row, c.Depth,
+			c.Session, c.Target, result.IOPS, result.MiBs, p99, result.CPU.TargetUS)
+		return nil
+	})
+	if err != nil {
+		return err
 	}
 	for _, c := range cells {
 		c.median = medianRun(c.runs)
@@ -77,6 +67,29 @@ func (b *bench) measure(ctx context.Context, r row) error {
 		b.results = append(b.results, *c)
 	}
 	return nil
+}
+
+// inTurns calls run once in each round for each chosen target; i is its place among them.
+func (b *bench) inTurns(ctx context.Context, chosen func(target) bool, run func(round, i int, t target) error) error {
+	for round := range b.rounds {
+		if err := b.findOwners(ctx); err != nil {
+			return err
+		}
+		targets := b.targetsThat(chosen)
+		for i := range targets {
+			i = (i + round) % len(targets) // take turns in going first
+			// Else the kernel writes what tgt has left in its cache while another target is measured.
+			unix.Sync()
+			if err := run(round, i, targets[i]); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (b *bench) targetsThat(chosen func(target) bool) []target {
+	return slices.DeleteFunc(b.targets(), func(t target) bool { return !chosen(t) })
 }
 
 // loadFlags are the arguments of the load generator for one measurement.
@@ -94,7 +107,6 @@ func (b *bench) once(ctx context.Context, r row, t target, profile bool) (*lab.R
 			return nil, "", err
 		}
 	}
-	unix.Sync() // else the kernel writes what tgt has left in its cache while another target is measured
 	l, err := lab.Start(ctx, b.iscsiload, b.loadFlags(r, t)...)
 	if err != nil {
 		return nil, "", err

@@ -33,6 +33,7 @@ type traced struct {
 // traceTable counts what durable random writes of 4 KiB make the targets do, and how much of their p99 is due to stops
 // of the whole machine.
 func (b *bench) traceTable(ctx context.Context) (string, error) {
+	durable := func(t target) bool { return t.fills || t.label == bareLabel }
 	var out strings.Builder
 	out.WriteString("\n4K random writes, durable; counts of all processes of the target, for each write\n\n" +
 		"| depth x sessions | target | IOPS | CPU us | writes in a commit | system calls | context switches | " +
@@ -41,16 +42,15 @@ func (b *bench) traceTable(ctx context.Context) (string, error) {
 		if r.kind() != writes || r.bs != "4k" {
 			continue
 		}
-		targets := slices.DeleteFunc(b.targets(), func(t target) bool { return !t.fills && t.label != bareLabel })
+		targets := b.targetsThat(durable)
 		runs := make([][]traced, len(targets))
-		for range b.rounds {
-			for i, t := range targets {
-				run, err := b.trace(ctx, r, t)
-				if err != nil {
-					return "", err
-				}
-				runs[i] = append(runs[i], run)
-			}
+		err := b.inTurns(ctx, durable, func(_, i int, t target) error {
+			run, err := b.trace(ctx, r, t)
+			runs[i] = append(runs[i], run)
+			return err
+		})
+		if err != nil {
+			return "", err
 		}
 		for i, t := range targets {
 			slices.SortFunc(runs[i], func(x, y traced) int { return int(x.IOPS - y.IOPS) })
