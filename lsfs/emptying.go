@@ -78,6 +78,9 @@ func (c *mover) empty(n uint32, why purpose) {
 
 // read reads a segment in parts, so that reads of hosts get in between. It replaces an unreadable page by zeros: the
 // blocks there then fail their checksums and stay, and the others can move.
+//
+// Reading only headers and live blocks was tried. It spares two thirds of the bytes where a seventh is live, but the
+// many short reads take as long.
 func (c *mover) read(n uint32) error {
 	unreadable := 0
 	for at := uint32(0); at < c.segs.Bytes; at += fillPart {
