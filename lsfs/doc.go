@@ -28,7 +28,7 @@
 // The floor works on devices, segments and bytes, and never on a volume. Package disks finds the devices of a pool,
 // changes their list, and has the table of their segments. Above it, in this package:
 //
-//	log.go flush.go logreader.go writing, flushing and reading the log
+//	log.go flush.go logreader.go logahead.go  writing, flushing and reading the log
 //	stream.go outlet.go          segments that are written beside the log
 //	pagereader.go parity.go      reading pages of metadata, and repairing them from parity
 //	readcontext.go fetch.go group.go flight.go  from identities to bytes; groups of cold blocks; one read for many

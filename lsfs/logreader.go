@@ -14,8 +14,9 @@ type logReader struct {
 	disk    *pageReader
 	buf     []byte // aligned
 	segment uint32
-	off, n  uint32 // the part of the segment that buf holds
-	ahead   uint32 // least number of bytes to read at a time; 0: readAhead
+	off, n  uint32   // the part of the segment that buf holds
+	ahead   uint32   // least number of bytes to read at a time; 0: readAhead
+	early   logAhead // segments that were read before they were needed
 
 	// A page that parity has made again. It is read in the place of the damaged one.
 	patch   []byte
@@ -30,6 +31,10 @@ const (
 
 // bytes returns n bytes at an offset of a segment, valid until the next call.
 func (r *logReader) bytes(segment, off, n uint32) ([]byte, error) {
+	patched := r.patch != nil && r.patchAt.Segment() == segment
+	if whole := r.early.content(segment); whole != nil && !patched {
+		return whole[off : off+n], nil
+	}
 	if r.n == 0 || r.segment != segment || off < r.off || r.off+r.n < off+n {
 		from := off &^ (format.PageSize - 1)
 		ahead := r.ahead
@@ -47,7 +52,7 @@ func (r *logReader) bytes(segment, off, n uint32) ([]byte, error) {
 			return nil, fmt.Errorf("read the log: %w", err)
 		}
 		r.segment, r.off, r.n = segment, from, want
-		if at := r.patchAt.Offset(); r.patch != nil && r.patchAt.Segment() == segment && from <= at && at < from+want {
+		if at := r.patchAt.Offset(); patched && from <= at && at < from+want {
 			copy(r.buf[at-from:], r.patch)
 		}
 	}

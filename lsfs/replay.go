@@ -40,6 +40,8 @@ type loader struct {
 func (s *loader) replay(pos format.Position, progress uint64) (format.Position, error) {
 	r := &logReader{disk: s.disk, buf: device.AlignedBuffer(int(s.commitMax) + readAhead)}
 	defer device.FreeAligned(r.buf)
+	r.early.segs, r.early.reads = s.segs, s.reads
+	defer r.early.close()
 	w := &window{most: s.portions.commits}
 	t := &trail{segs: s.segs, r: r, pos: pos}
 	if err := t.look(); err != nil {
@@ -92,6 +94,7 @@ func (s *loader) replay(pos format.Position, progress uint64) (format.Position, 
 			if err := t.look(); err != nil {
 				return was, err
 			}
+			t.readNext()
 		}
 		w.add(&c, was, s.scratch, progress)
 		progress = 0
@@ -116,6 +119,14 @@ func (t *trail) look() (err error) {
 	}
 	t.starts, err = t.r.header(t.pos.Next, 0, &t.start)
 	return err
+}
+
+// readNext has the next segment read ahead, if the log goes on there and the commits before it are short. Of long
+// commits a replay needs only the first pages.
+func (t *trail) readNext() {
+	if t.starts && t.pos.Seq+uint64(t.segs.Bytes/readAhead) < t.start.Seq {
+		t.r.early.begin(t.pos.Next)
+	}
 }
 
 // farthest returns the sequence of a commit near the end of the log, from the first headers of the segments alone. It
