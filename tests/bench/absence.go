@@ -137,11 +137,9 @@ func (b *bench) absence(ctx context.Context, away time.Duration, h hosts) (a ret
 	return a, back()
 }
 
-// comeBack starts a node and returns when everything is in sync.
-func (b *bench) comeBack(ctx context.Context, node string, a *returned) error {
-	start := time.Now()
-	open := make(chan time.Duration, 1)
-	portal := b.cluster.Node(node).Portal
+// portalOpens sends the time from now until a portal takes a connection, a minute at most.
+func portalOpens(ctx context.Context, portal string) <-chan time.Duration {
+	start, open := time.Now(), make(chan time.Duration, 1)
 	go func() {
 		for ctx.Err() == nil && time.Since(start) < time.Minute {
 			if c, err := net.Dial("tcp", portal); err == nil {
@@ -152,6 +150,12 @@ func (b *bench) comeBack(ctx context.Context, node string, a *returned) error {
 		}
 		open <- time.Since(start)
 	}()
+	return open
+}
+
+// comeBack starts a node and returns when everything is in sync.
+func (b *bench) comeBack(ctx context.Context, node string, a *returned) error {
+	start, open := time.Now(), portalOpens(ctx, b.cluster.Node(node).Portal)
 	if err := b.demo(ctx, "start", node); err != nil {
 		return err
 	}

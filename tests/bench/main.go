@@ -16,7 +16,7 @@
 //	go run ./tests/bench -rows hosts        what hosts notice of them
 //	go run ./tests/bench -rows absence      how soon a node that was away is in sync again
 //	go run ./tests/bench -rows policy       the policies of volumes beside each other
-//	go run ./tests/bench -rows sizes        random writes over 1 to 64 GiB
+//	go run ./tests/bench -rows sizes        random writes over 1 to 64 GiB, and starts after them
 //	go run ./tests/bench -rows parts        what disk and loopback take by themselves
 //	go run ./tests/bench -rows trace        commits, sleeps and system calls of writes (root, perf)
 //	go run ./tests/bench -bare              writes beside a target that only mirrors

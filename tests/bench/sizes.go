@@ -31,7 +31,7 @@ const (
 )
 
 // sizeTable measures random writes of 4 KiB over a growing part of a volume that was written as a whole, on nodes with
-// -metadata-ram.
+// -metadata-ram, and how long a start takes when a node is killed after such writes.
 func (b *bench) sizeTable(ctx context.Context) (_ string, err error) {
 	if b.metadataRAM == 0 {
 		file := config.Default()
@@ -43,24 +43,15 @@ func (b *bench) sizeTable(ctx context.Context) (_ string, err error) {
 		return "", err
 	}
 	defer func() { err = errors.Join(err, c.Clean()) }()
-	write := func(gib int64, args ...string) (*lab.Result, error) {
-		v, err := c.Volume(ctx, volumeName)
-		if err != nil {
-			return nil, err
-		}
-		return lab.RunLoad(ctx, b.iscsiload, append(args, "--compress", sizeZeros, "--size", fmt.Sprint(gib<<30),
-			"--pid", nodePIDs(c), c.URL(v.Owner, v.LUN))...)
-	}
 	b.say("filling %d GiB", b.largeGiB)
-	if _, err := write(b.largeGiB, "--rw", "write", "--once", "--bs", "1m", "--iodepth", "8"); err != nil {
+	if _, err := b.writeLarge(ctx, c, b.largeGiB, "--rw", "write", "--once", "--bs", "1m", "--iodepth", "8"); err != nil {
 		return "", err
 	}
 	sizes := []int64{1, b.largeGiB / 4, b.largeGiB}
 	runs := make([][]*lab.Result, len(sizes))
 	for range b.rounds {
 		for i, gib := range sizes {
-			r, err := write(gib, "--rw", "randwrite", "--iodepth", "32", "--ramp", lab.Seconds(b.runtime), "--runtime",
-				lab.Seconds(sizeRuntimes*b.runtime))
+			r, err := b.overwriteLarge(ctx, c, gib, b.runtime, sizeRuntimes*b.runtime)
 			if err != nil {
 				return "", err
 			}
@@ -70,8 +61,8 @@ func (b *bench) sizeTable(ctx context.Context) (_ string, err error) {
 	}
 	var t strings.Builder
 	fmt.Fprintf(&t, "\n4K random writes, 32 in flight, with %s of RAM for metadata; medians\n\n"+
-		"| over GiB | IOPS | p50 us | p99 us | CPU us/IO | of the first row |\n|--:|--:|--:|--:|--:|--:|\n",
-		b.metadataRAM)
+		"| over GiB | IOPS | p50 us | p99 us | CPU us/IO | of the first row | portals open after a kill | longest |\n"+
+		"|--:|--:|--:|--:|--:|--:|--:|--:|\n", b.metadataRAM)
 	for i, gib := range sizes {
 		m := medianRun(runs[i])
 		var costs []float64
@@ -79,10 +70,60 @@ func (b *bench) sizeTable(ctx context.Context) (_ string, err error) {
 			costs = append(costs, r.CPU.TargetUS/runs[0][round].CPU.TargetUS)
 		}
 		slices.Sort(costs)
-		fmt.Fprintf(&t, "| %d | %.0f | %.0f | %.0f | %.1f | %.2f |\n", gib, m.IOPS, m.Write.Latency.P50,
-			m.Write.Latency.P99, m.CPU.TargetUS, costs[(len(costs)-1)/2])
+		starts, err := b.startsAfterKills(ctx, c, gib)
+		if err != nil {
+			return "", err
+		}
+		fmt.Fprintf(&t, "| %d | %.0f | %.0f | %.0f | %.1f | %.2f | %.1f s | %.1f s |\n", gib, m.IOPS,
+			m.Write.Latency.P50, m.Write.Latency.P99, m.CPU.TargetUS, costs[(len(costs)-1)/2],
+			starts[len(starts)/2].Seconds(), slices.Max(starts).Seconds())
 	}
 	return t.String(), nil
+}
+
+// writeLarge writes to the first GiB of the large volume, through its owner.
+func (b *bench) writeLarge(ctx context.Context, c *lab.Cluster, gib int64, args ...string) (*lab.Result, error) {
+	v, err := c.Volume(ctx, volumeName)
+	if err != nil {
+		return nil, err
+	}
+	return lab.RunLoad(ctx, b.iscsiload, append(args, "--compress", sizeZeros, "--size", fmt.Sprint(gib<<30),
+		"--pid", nodePIDs(c), c.URL(v.Owner, v.LUN))...)
+}
+
+func (b *bench) overwriteLarge(ctx context.Context, c *lab.Cluster, gib int64,
+	ramp, runtime time.Duration) (*lab.Result, error) {
+	return b.writeLarge(ctx, c, gib, "--rw", "randwrite", "--iodepth", "32", "--ramp", lab.Seconds(ramp), "--runtime",
+		lab.Seconds(runtime))
+}
+
+// startsAfterKills kills the node that does not own the volume after random writes, once in each round, and returns how
+// soon its portal was open again, in ascending order. The writes last longer each time, so that the logs differ.
+func (b *bench) startsAfterKills(ctx context.Context, c *lab.Cluster, gib int64) (took []time.Duration, err error) {
+	for round := range b.rounds {
+		part := time.Duration(round+1) * sizeRuntimes * b.runtime / time.Duration(b.rounds)
+		if _, err := b.overwriteLarge(ctx, c, gib, 0, part); err != nil {
+			return nil, err
+		}
+		v, err := c.Volume(ctx, volumeName)
+		if err != nil {
+			return nil, err
+		}
+		if _, err := c.Demo(ctx, "kill", v.Other()); err != nil {
+			return nil, err
+		}
+		open := portalOpens(ctx, c.Node(v.Other()).Portal)
+		if _, err := c.Demo(ctx, "start", v.Other()); err != nil {
+			return nil, err
+		}
+		took = append(took, <-open)
+		b.say("over %3d GiB for %s: the portal is open after %.1f s", gib, part, took[round].Seconds())
+		if err := c.WaitHealthy(ctx, time.Minute); err != nil {
+			return nil, err
+		}
+	}
+	slices.Sort(took)
+	return took, nil
 }
 
 // startLarge brings up a cluster with one large volume, and with -metadata-ram in place of the little RAM of a demo.
