@@ -34,9 +34,9 @@ type checkpointer struct {
 	interval time.Duration // Config.CheckpointInterval
 	discard  bool          // Config.Discard
 
-	bytes   atomic.Int64 // of log since the last cut
-	changed atomic.Bool  // by operations since the last cut
-	awaited atomic.Bool  // operations wait for the checkpoint that is being written
+	backlog backlog
+	changed atomic.Bool // by operations since the last cut
+	awaited atomic.Bool // operations wait for the checkpoint that is being written
 
 	version   atomic.Uint32 // of the roots that are written
 	rootBytes atomic.Int64  // of the newest root
@@ -52,9 +52,8 @@ type checkpointer struct {
 	running bool
 	closed  bool
 
-	apart      atomic.Bool // a salvage is not complete: no superblocks are written
-	limitBytes int64
-	start      chan struct{}
+	apart atomic.Bool // a salvage is not complete: no superblocks are written
+	start chan struct{}
 
 	pages *pages.Cut
 	buf   []byte // aligned staging
@@ -93,8 +92,7 @@ func (c *checkpointer) due() bool {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	log := c.bytes.Load()
-	return !c.running && !c.closed && (c.cuts < c.wanted || c.limitBytes <= log || c.room.laden(c.limitBytes/2 <= log))
+	return !c.running && !c.closed && (c.cuts < c.wanted || c.backlog.fills(1) || c.room.laden(c.backlog.fills(2)))
 }
 
 // numbers returns the numbers of the last cut and of the last durable checkpoint.
@@ -165,7 +163,7 @@ func (c *checkpointer) beginCut(pos format.Position, progress uint64) {
 	c.running = true
 	c.number = c.cuts
 	c.mu.Unlock()
-	c.bytes.Store(0)
+	c.backlog.reset()
 	c.changed.Store(false)
 
 	dormant := c.store.unreaped()
@@ -207,7 +205,7 @@ func (c *checkpointer) writeCuts() {
 		case <-tick.C:
 			// While no segment is freed, checkpoints only take space. The length of the log asks for enough of them.
 			cuts, _ := c.numbers()
-			if t.due(cuts, c.bytes.Load()) && c.changed.Load() && !(s.doubts.low.Load() && c.room.short()) {
+			if t.due(cuts, c.backlog.bytes.Load()) && c.changed.Load() && !(s.doubts.low.Load() && c.room.short()) {
 				c.mu.Lock()
 				c.wanted = max(c.wanted, c.cuts+1)
 				c.mu.Unlock()
@@ -408,7 +406,7 @@ func (c *checkpointer) writePages() error {
 // of their reads, writes and flushes wait for its own. It may not when they would soon wait for its end, or when the
 // log for the next start grows long meanwhile.
 func (c *checkpointer) leisurely() bool {
-	return !c.awaited.Load() && !c.room.low() && c.bytes.Load() < c.limitBytes/8 &&
+	return !c.awaited.Load() && !c.room.low() && !c.backlog.fills(8) &&
 		c.s.pg.DirtyPages()+c.pages.Left() < c.room.dirtyLate
 }
 

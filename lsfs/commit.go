@@ -374,6 +374,7 @@ func (s *Store) applyBatch() error {
 		r, more, err := format.NextRecord(rest)
 		if err == nil {
 			err = s.apply(r, held, 0, s.cutInside)
+			s.ckpt.backlog.count(r)
 			held = held && r.Kind != format.RecordClone // it may have shared leaves that the scans held
 		}
 		if err != nil {

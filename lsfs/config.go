@@ -67,8 +67,9 @@ type Config struct {
 
 	portions portions // default: shipped
 
-	// CheckpointBytes is the length of log after which a checkpoint is written; it bounds replay. Default the smaller
-	// of 1 GiB and a sixteenth of the pool, at least two segments.
+	// CheckpointBytes is the length of log after which a checkpoint is written; it bounds replay. Written blocks count
+	// with their size before reduction. Default 1 GiB. The stored log is also bounded by a sixteenth of the pool, at
+	// least two segments.
 	CheckpointBytes int64
 	// CheckpointInterval is how often a checkpoint is written if something changed. Default 30 s. Under load it may be
 	// ten times as long, until CheckpointBytes or the number of changed pages asks for one.

@@ -45,7 +45,7 @@
 //	queue.go committer.go        queued operations and tasks, and the role that commits them
 //	gather.go                    how long a commit waits for more operations
 //	batch.go commit.go task.go movetask.go snapshotrecord.go  how they become a commit
-//	checkpoint.go load.go replay.go stored.go  how the state gets to a device and back
+//	checkpoint.go backlog.go load.go replay.go stored.go  how the state gets to a device and back
 //	fault.go foresee.go ways.go  reading pages ahead of a commit; asking for their memory
 //	fill.go                      filling frames and index after a start
 //	throttle.go admit.go reserve.go budget.go  free space, and operations that wait for it; RAM for metadata

@@ -90,7 +90,7 @@ func (s *loader) forget() {
 	s.stored.Store(0)
 	s.ckpt.rootAt = nil
 	s.ckpt.changed.Store(false)
-	s.ckpt.bytes.Store(0)
+	s.ckpt.backlog.reset()
 	s.stats.ops.Store(0)
 	s.gaps.reset()
 	s.torn, s.loaded = nil, false

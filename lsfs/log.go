@@ -90,7 +90,7 @@ func (l *logWriter) chain(b []byte) (h [16]byte) {
 // init is called before anything else.
 func (l *logWriter) init(s *Store) {
 	l.store, l.segs, l.pool, l.hasher, l.stats, l.uncut = s, s.segs, s.id, s.cfg.Key.Hasher(), &s.stats,
-		&s.ckpt.bytes
+		&s.ckpt.backlog.bytes
 	f := &l.flush
 	f.store, f.stats, f.interval, f.most = s, &s.stats, s.cfg.FlushInterval, s.cfg.FlushBytes
 	f.gather = &s.queue.gather

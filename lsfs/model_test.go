@@ -344,7 +344,7 @@ func TestSmallUnmapIsNotCut(t *testing.T) {
 	if err := s.checkpoint(); err != nil {
 		t.Fatal(err)
 	}
-	s.ckpt.bytes.Store(s.ckpt.limitBytes - 1) // the next commit makes a checkpoint due
+	s.ckpt.backlog.bytes.Store(s.ckpt.backlog.bytesMax - 1) // the next commit makes a checkpoint due
 	var group sync.WaitGroup
 	for _, op := range []*Op{c.write(1, 2, 5, pattern(3)), {Kind: OpUnmap, Volume: 1, ID: vol.OpID{Epoch: 1, Seq: 3},
 		Start: unmapSlice - 1, Count: 2}} {

@@ -242,7 +242,8 @@ func (s *loader) replayWindow(r *logReader, w *window, known uint64) (end *forma
 		}
 		s.segs.Visit(x.commit.Segment)
 		s.stats.ops.Add(int64(x.commit.Records))
-		s.ckpt.bytes.Add(int64(x.commit.Total)) // BOUNDED: the next start replays it again, until there is a checkpoint
+		// BOUNDED: the next start replays it again, until there is a checkpoint.
+		s.ckpt.backlog.bytes.Add(int64(x.commit.Total))
 	}
 	w.commits, w.records = w.commits[:0], w.records[:0]
 	return end, nil
@@ -283,6 +284,7 @@ func (s *loader) replayCommit(c *format.Commit, progress uint64) error {
 		if err := s.apply(r, false, progress, nil); err != nil {
 			return err
 		}
+		s.ckpt.backlog.count(r)
 		if r.Kind < format.RecordPages {
 			s.ckpt.changed.Store(true)
 		}

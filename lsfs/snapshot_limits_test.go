@@ -57,10 +57,10 @@ func TestManySnapshots(t *testing.T) {
 	probe := uint64(12345) * dedup.BlockSize
 	dear := 0 // snapshots beside which checkpoints or the cleaner wrote to the log, too
 	for i := range many {
-		logged := s.ckpt.bytes.Load()
+		logged := s.ckpt.backlog.bytes.Load()
 		seq++
 		c.must(&Op{Kind: OpSnapshot, Volume: 1, ID: vol.OpID{Epoch: 1, Seq: seq}, Snapshot: vol.ID(100 + i)})
-		if s.ckpt.bytes.Load()-logged > format.PageSize {
+		if s.ckpt.backlog.bytes.Load()-logged > format.PageSize {
 			dear++
 		}
 		write()

@@ -145,7 +145,8 @@ func (s *Store) assemble(c *Config, present []*disks.Disk, sb *format.Superblock
 	s.bids = allotter{state: &s.state, batch: &s.batch, usable: &s.usable}
 	ck := &s.ckpt
 	ck.cond.L = &ck.mu
-	ck.limitBytes = min(c.CheckpointBytes, max(size/16, 2*int64(sb.SegmentBytes)))
+	ck.backlog.bytesMax = min(c.CheckpointBytes, max(size/16, 2*int64(sb.SegmentBytes)))
+	ck.backlog.blocksMax = c.CheckpointBytes / dedup.BlockSize
 	ck.s, ck.room, ck.log, ck.supers, ck.stats, ck.store = &s.state, &s.room, &s.log, s.supers, &s.stats, s
 	ck.interval, ck.discard = c.CheckpointInterval, c.Discard
 	ck.start = make(chan struct{}, 1)
