@@ -44,7 +44,8 @@ func (b *bench) sizeTable(ctx context.Context) (_ string, err error) {
 	}
 	defer func() { err = errors.Join(err, c.Clean()) }()
 	b.say("filling %d GiB", b.largeGiB)
-	if _, err := b.writeLarge(ctx, c, b.largeGiB, "--rw", "write", "--once", "--bs", "1m", "--iodepth", "8"); err != nil {
+	_, err = b.writeLarge(ctx, c, b.largeGiB, "--rw", "write", "--once", "--bs", "1m", "--iodepth", "8")
+	if err != nil {
 		return "", err
 	}
 	sizes := []int64{1, b.largeGiB / 4, b.largeGiB}
