@@ -70,6 +70,7 @@ func Merge(s *Status, replies map[replication.NodeID]reply) {
 // by the reports of the nodes.
 func mergeVolume(v *Volume, nodes []Member, byName map[string]*Member, replies map[replication.NodeID]reply) {
 	var owner *VolumeReport
+	recorded := v.Epoch
 	v.ServedBy = nil
 	for _, n := range nodes {
 		r := replies[n.ID].Report
@@ -99,6 +100,9 @@ func mergeVolume(v *Volume, nodes []Member, byName map[string]*Member, replies m
 	}
 	if owner != nil {
 		v.Room, v.Reservations = owner.Room, owner.Reservations // the owner's picture is the newest
+		if recorded < uint64(owner.Epoch) {
+			markStruck(v, owner)
+		}
 	}
 	mergePaths(v, replies, byName)
 	healthy := mergeReplicas(v, owner, byName, replies)
@@ -117,6 +121,18 @@ func mergeVolume(v *Volume, nodes []Member, byName map[string]*Member, replies m
 		v.State = VolumeOnline
 	default:
 		v.State = VolumeDegraded
+	}
+}
+
+// markStruck marks the replicas as stale that an owner of a later epoch than the record's reports as out of sync. The
+// record of a node that has just started is as old as its last stop, and may still count that node's copy.
+func markStruck(v *Volume, owner *VolumeReport) {
+	for i := range v.Replicas {
+		r := &v.Replicas[i]
+		struck := func(o Replica) bool { return o.Node == r.Node && o.State != ReplicaInSync }
+		if slices.ContainsFunc(owner.Replicas, struck) {
+			r.State = ReplicaStale
+		}
 	}
 }
 

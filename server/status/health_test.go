@@ -122,6 +122,17 @@ func TestMerge(t *testing.T) {
 			r[2].Report.Pool.Salvaged = 4096
 		},
 			Healthy, VolumeOnline, []string{"pool-salvaged"}},
+		{"struck since the record was read", func(_ *Status, r map[replication.NodeID]reply) {
+			owner := &r[1].Report.Volumes[0]
+			owner.Epoch, owner.Replicas = 1, []Replica{{Node: "a", State: ReplicaInSync}, {Node: "b", State: ReplicaStale}}
+		},
+			Degraded, VolumeDegraded, []string{"replica-out-of-sync"}},
+		{"back in sync before the owner knows it", func(s *Status, r map[replication.NodeID]reply) {
+			s.Volumes[0].Epoch = 2
+			owner := &r[1].Report.Volumes[0]
+			owner.Epoch, owner.Replicas = 1, []Replica{{Node: "a", State: ReplicaInSync}, {Node: "b", State: ReplicaStale}}
+		},
+			Healthy, VolumeOnline, nil},
 		{"no witness is an advice", func(s *Status, _ map[replication.NodeID]reply) { s.Nodes = s.Nodes[:2] },
 			Healthy, VolumeOnline, []string{"no-witness"}},
 		{"deleting", func(s *Status, _ map[replication.NodeID]reply) { s.Volumes[0].State = VolumeDeleting },
