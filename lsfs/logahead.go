@@ -14,7 +14,7 @@ import (
 type logAhead struct {
 	segs  *disks.Segments
 	reads *device.ReadPool
-	slots [2]segmentRead // the one that is replayed, and the next
+	slots [2]segmentRead // the current segment and the next one
 	begun int
 }
 

@@ -18,11 +18,9 @@ const aheadSegment, aheadBlocks = 2 << 20, 3072
 // longLog returns a pool that has crashed with six segments of log, made by writes of so many blocks. middle is the
 // place on its disk of a block in the middle of the log, which a later write has replaced.
 func longLog(t *testing.T, blocks int) (_ *rig, middle int64) {
-	r := &rig{tb: t, names: []string{"disk"}, disks: map[string]*devicetest.Disk{"disk": devicetest.New(1, 1<<30)}}
-	r.disks["disk"].SetPath("disk")
-	r.configure()
+	r := newRig(t, 1, 1<<30)
 	if err := Format(context.Background(), FormatConfig{Pool: [16]byte{7}, Key: testKey, Devices: r.names,
-		SegmentBytes: aheadSegment, OpenDevice: r.open}); err != nil {
+		SegmentBytes: aheadSegment, Force: true, OpenDevice: r.open}); err != nil {
 		t.Fatal(err)
 	}
 	s := r.start()
@@ -51,7 +49,7 @@ func TestReplayReadsAhead(t *testing.T) {
 		r, middle := longLog(t, blocks)
 		var mu sync.Mutex
 		whole := false
-		r.disks["disk"].Observe(func(op devicetest.Op) {
+		r.disks["disk0"].Observe(func(op devicetest.Op) {
 			mu.Lock()
 			defer mu.Unlock()
 			whole = whole || op.Kind == devicetest.Read && op.Off == middle&^(readOn-1) && op.Len == readOn
@@ -66,7 +64,7 @@ func TestReplayReadsAhead(t *testing.T) {
 // TestReplayAroundUnreadablePage: a page that fails the reading ahead of its segment costs no commit.
 func TestReplayAroundUnreadablePage(t *testing.T) {
 	r, middle := longLog(t, 8)
-	r.disks["disk"].FailRange(devicetest.Read, middle, middle+format.PageSize, errors.New("bad sector"))
+	r.disks["disk0"].FailRange(devicetest.Read, middle, middle+format.PageSize, errors.New("bad sector"))
 	s := r.start()
 	defer mustClose(t, s)
 	got := make([]byte, dedup.BlockSize)

@@ -48,7 +48,7 @@ func (c *crew) await() func() {
 	}
 }
 
-// join makes wait wait for the caller's goroutine too, until that calls leave.
+// join counts the calling goroutine as a member of the crew until it calls leave.
 func (c *crew) join()  { c.all.Add(1) }
 func (c *crew) leave() { c.all.Done() }
 

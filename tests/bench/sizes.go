@@ -82,7 +82,7 @@ func (b *bench) sizeTable(ctx context.Context) (_ string, err error) {
 	return t.String(), nil
 }
 
-// writeLarge writes to the first GiB of the large volume, through its owner.
+// writeLarge writes to the first gib GiB of the large volume, through its owner.
 func (b *bench) writeLarge(ctx context.Context, c *lab.Cluster, gib int64, args ...string) (*lab.Result, error) {
 	v, err := c.Volume(ctx, volumeName)
 	if err != nil {
