@@ -38,6 +38,7 @@ type cleaner struct {
 	ops     int64 // operations at the last tick
 	ahead   time.Time
 	dead    int32 // segments that only wait for checkpoints, at the last count
+	held    bool  // some of them waited for readers too
 	counted time.Time
 	took    time.Duration // duration of a scan of all segments
 }
@@ -151,10 +152,11 @@ func (c *cleaner) coming() int32 {
 	if start.Sub(c.counted) < 10*c.took {
 		return c.dead
 	}
-	c.dead = 0
+	c.dead, c.held = 0, false
 	for _, seg := range c.segs.Scan() {
 		if seg.Returning() {
 			c.dead++
+			c.held = c.held || seg.Detained()
 		}
 	}
 	c.counted = time.Now()
@@ -207,6 +209,9 @@ func (c *cleaner) step() bool {
 	if c.stall.hopeless(c.store.reclaimable()) {
 		c.full(true)
 		return false
+	}
+	if c.held && c.stall.idle > tightRounds {
+		c.rest(cleanTick) // a slow read outlasts any number of empty checkpoints
 	}
 	return true
 }

@@ -413,7 +413,7 @@ func (c core) roomToClean(n uint32) bool {
 	live, pages := int64(c.segs.At(n).Live()), pageBytes(int64(c.segs.At(n).Pages())/format.PageSize)
 	c.mu.RUnlock()
 	if live == 0 {
-		return pages+c.unwritten()+cleanSegments*int64(c.segs.Bytes) <= c.unused()
+		return pages+c.unwritten()+cleanSegments*int64(c.segs.Bytes) <= c.writable()
 	}
-	return c.fitsMoves(movesLeast, int(pages)+int(c.segs.Bytes))
+	return c.fitsMoves(movesLeast, int(pages)+c.opening(streamCold))
 }

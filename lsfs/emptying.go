@@ -19,7 +19,7 @@ func (c *mover) empty(n uint32, why purpose) {
 		c.buf = device.AlignedBuffer(int(c.segs.Bytes))
 		c.stage = device.AlignedBuffer(int(min(cleanStage, c.segs.Bytes)))
 	}
-	low, sealed := c.core.levels().low(), false
+	l, sealed := c.core.levels(), false
 	at, seg := format.MakeAddr(n, 0), c.segs.At(n)
 	c.segs.Inspect(func() {
 		if sealed = seg.State() == disks.SegmentSealed; !sealed {
@@ -27,9 +27,9 @@ func (c *mover) empty(n uint32, why purpose) {
 		}
 		capacity := why == toDemote || c.segs.ActiveOf(disks.Flash) > 0 && c.segs.ClassOf(n) == disks.Capacity
 		c.segs.Hold(at)
-		c.to = c.streamFor(seg.Stream(), capacity, why)
+		c.to = c.streamFor(seg.Stream(), capacity, l.short(), why)
 		c.squeeze = c.packing.eager ||
-			!low && why != toKeepUp && (why == toPack || seg.Stream() >= streamCold || capacity)
+			!l.low() && why != toKeepUp && (why == toPack || seg.Stream() >= streamCold || capacity)
 	})
 	if !sealed {
 		return

@@ -2,7 +2,6 @@ package lsfs
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"sync"
 	"testing"
@@ -19,10 +18,7 @@ const aheadSegment, aheadBlocks = 2 << 20, 3072
 // place on its disk of a block in the middle of the log, which a later write has replaced.
 func longLog(t *testing.T, blocks int) (_ *rig, middle int64) {
 	r := newRig(t, 1, 1<<30)
-	if err := Format(context.Background(), FormatConfig{Pool: [16]byte{7}, Key: testKey, Devices: r.names,
-		SegmentBytes: aheadSegment, Force: true, OpenDevice: r.open}); err != nil {
-		t.Fatal(err)
-	}
+	r.format(aheadSegment)
 	s := r.start()
 	v, c, seq := mustCreate(t, s, 1, aheadBlocks), newClient(t, s), vol.Seq(1)
 	for at := 0; at < aheadBlocks; at, seq = at+blocks, seq+1 {

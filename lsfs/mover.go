@@ -110,7 +110,7 @@ func (c *mover) put(moves []move, data []byte, fresh bool) error {
 // short it completes the moves under way, which often change fewer pages than they might. So no block is written whose
 // move is refused afterwards: that would take room and free none.
 func (c *mover) makeRoom(blocks int) error {
-	fits := func() bool { return c.core.fitsMoves(len(c.placed)+len(c.moves)+blocks, int(c.segs.Bytes)) }
+	fits := func() bool { return c.core.fitsMoves(len(c.placed)+len(c.moves)+blocks, c.to.opening()) }
 	if fits() {
 		return nil
 	}
@@ -216,12 +216,14 @@ func (c *mover) log() error {
 	return nil
 }
 
-// streamFor returns the stream for the live blocks of a segment. A small pool has no segments to spare, so it uses one
-// stream for all of them.
-func (c *mover) streamFor(from uint8, capacity bool, why purpose) *outlet {
+// streamFor returns the stream for the live blocks of a segment. A pool that is small, or short of room, has no
+// segments to spare, so it uses one stream for all of them.
+func (c *mover) streamFor(from uint8, capacity, short bool, why purpose) *outlet {
 	switch {
 	case capacity:
 		return &c.out[coldStreams]
+	case short:
+		return &c.out[0]
 	case why == toPack:
 		return &c.out[streamPacked-streamCold]
 	case from < streamCold || from == streamCapacity || c.segs.Count() < smallPool:

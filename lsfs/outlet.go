@@ -47,6 +47,9 @@ func (st *outlet) spareBytes() int {
 	return int(s.segs.Bytes - st.offset)
 }
 
+// opening is the room in the pool that the next moves to the stream take.
+func (st *outlet) opening() int { return st.room.opening(st.kind) }
+
 // open takes a new segment and seals the one before. All live bytes of that one must be counted by now: a sealed
 // segment without live bytes is freed. The error is ErrNoSpace if no segment is free.
 func (st *outlet) open() error {
@@ -61,7 +64,7 @@ func (st *outlet) open() error {
 	}
 	st.seal()
 	s.segs.Open(n, st.kind)
-	st.room.begun.Add(int64(s.segs.Bytes))
+	st.room.rests[st.kind].Store(int64(s.segs.Bytes))
 	st.segment, st.offset, st.generation = n, 0, binary.LittleEndian.Uint64(gen[:])
 	st.ages, st.bytes = 0, 0
 	return nil
@@ -100,7 +103,7 @@ func (st *outlet) seal() {
 		written = uint64(st.ages / st.bytes)
 	}
 	s.segs.Seal(st.segment, written)
-	st.room.begun.Add(int64(st.offset) - int64(s.segs.Bytes))
+	st.room.rests[st.kind].Store(0)
 	st.segment = format.NoSegment
 }
 
@@ -149,7 +152,7 @@ func (st *outlet) extend(buf []byte, recordBytes, payloadOff, payloadLen int) (f
 		st.unflushed = append(st.unflushed, st.segment)
 	}
 	st.offset += uint32(total)
-	st.room.begun.Add(-int64(total))
+	st.room.rests[st.kind].Add(-int64(total))
 	st.log.stats.logBytes.Add(int64(total))
 	return base, nil
 }

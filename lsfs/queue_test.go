@@ -1,7 +1,6 @@
 package lsfs
 
 import (
-	"context"
 	"math/rand/v2"
 	"sync/atomic"
 	"testing"
@@ -16,11 +15,7 @@ import (
 func TestLongCommits(t *testing.T) {
 	const parts, blocks = 8, 64 // the first, and seven that wait for it
 	r := newRig(t, 1, 512<<20)
-	err := Format(context.Background(), FormatConfig{Pool: [16]byte{7}, Key: testKey, Devices: r.names,
-		SegmentBytes: 16 << 20, Force: true, OpenDevice: r.open})
-	if err != nil {
-		t.Fatal(err)
-	}
+	r.format(16 << 20)
 	s := r.start()
 	mustCreate(t, s, 1, parts*blocks)
 	c := newClient(t, s)

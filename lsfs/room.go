@@ -40,5 +40,5 @@ func (s *Store) wholeBytes() int64 {
 func (s *Store) blank() int64 {
 	t := s.segs
 	// 1: the next segment of the log
-	return int64(t.Free()+t.Idle()+1)*int64(t.Bytes) + s.log.left.Load() + s.begun.Load()
+	return int64(t.Free()+t.Idle()+1)*int64(t.Bytes) + s.log.left.Load() + s.rests.sum()
 }

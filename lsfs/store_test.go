@@ -48,12 +48,18 @@ func newRig(tb testing.TB, seed uint64, sizes ...int64) *rig {
 		r.disks[name].SetPath(name)
 	}
 	r.configure()
-	err := Format(context.Background(), FormatConfig{Pool: [16]byte{7}, Key: testKey, Devices: r.names,
-		SegmentBytes: format.SegmentMin, OpenDevice: r.open})
-	if err != nil {
-		tb.Fatal(err)
-	}
+	r.format(format.SegmentMin)
 	return r
+}
+
+// format makes an empty pool with segments of so many bytes.
+func (r *rig) format(segmentBytes uint32) {
+	r.tb.Helper()
+	err := Format(context.Background(), FormatConfig{Pool: [16]byte{7}, Key: testKey, Devices: r.names,
+		SegmentBytes: segmentBytes, Force: true, OpenDevice: r.open})
+	if err != nil {
+		r.tb.Fatal(err)
+	}
 }
 
 func (r *rig) configure() {

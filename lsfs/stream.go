@@ -1,5 +1,7 @@
 package lsfs
 
+import "sync/atomic"
+
 // Each stream has segments of its own, so that data with the same expected life dies together and segments become free
 // as a whole instead of by halves:
 //
@@ -20,3 +22,13 @@ const (
 	// streamCapacity is for blocks that were moved to devices of class capacity.
 	streamCapacity = streamCold + coldStreams
 )
+
+// rests are the free bytes in the open segment of each stream beside the log.
+type rests [streamCapacity + 1]atomic.Int64
+
+func (r *rests) sum() (bytes int64) {
+	for i := range r {
+		bytes += r[i].Load()
+	}
+	return bytes
+}

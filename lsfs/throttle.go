@@ -58,7 +58,7 @@ type room struct {
 	cut       *pages.Cut    // pages that the running checkpoint has to write
 	rootBytes *atomic.Int64 // of the newest root
 	logLeft   *atomic.Int64 // free bytes of the open segment of the log
-	begun     atomic.Int64  // free bytes of the open segments of other streams
+	rests     rests         // the same for the other streams
 	stats     *counters
 
 	throttle throttle
@@ -118,7 +118,9 @@ func (r *room) span() int32 {
 //	the cleaner   roomToClean
 //	checkpoints   no limit
 //
-// All limits assume the worst case: a piece of work makes another page dirty for each of its blocks.
+// All limits assume the worst case: a piece of work makes another page dirty for each of its blocks. The limits of
+// moves and of the cleaner count bytes (writable), not free segments. Log, checkpoint and cleaner may each open a
+// segment at the moment when operations stop, and that must not use up the room between the limits.
 
 // reserve is the number of segments that operations must leave free. It has room for the next piece of work, and twice
 // the room for the pages that are dirty now, because others become dirty while these are written.
@@ -152,13 +154,17 @@ func (r *room) freeBytes() int64 {
 // unused is the bytes of free segments.
 func (r *room) unused() int64 { return int64(r.state.segs.Free()) * int64(r.state.segs.Bytes) }
 
+// writable is what the log and the checkpoints can still write.
+func (r *room) writable() int64 { return r.freeBytes() + r.rests[streamPages].Load() }
+
 const (
 	// pieceMost bounds the pages that become dirty in a piece of work that cannot be divided: an operation on one block
 	// of a shared leaf, a leaf that is shed, or the moves of one task.
 	pieceMost = max(movesPerTask, format.WordsPerPage)
 	// cleanSegments are what other writers take while a segment is cleaned: the log, the streams, and the small parts
-	// of checkpoints. Work that stops at tightSegments leaves enough of them to clean a segment that holds pages.
-	cleanSegments, tightSegments = 3, 6
+	// of checkpoints. Moves stop at moveSegments, which leaves enough to clean a segment that holds pages. Other
+	// work stops at tightSegments.
+	cleanSegments, moveSegments, tightSegments = 3, 5, 6
 	// tightRounds is how many checkpoints it takes to free a segment after its last live byte is gone.
 	tightRounds = 2
 )
@@ -182,7 +188,16 @@ func (r *room) roomForPages() int64 {
 // fitsMoves says whether there is room to write so many bytes, and for the pages that change when so many blocks move.
 func (r *room) fitsMoves(blocks, bytes int) bool {
 	return pageBytes(min(int64(blocks), r.state.pg.Pages()))+int64(bytes)+r.unwritten()+
-		tightSegments*int64(r.state.segs.Bytes) <= r.unused()
+		moveSegments*int64(r.state.segs.Bytes) <= r.writable()
+}
+
+// opening is the room that the next moves to a stream take: none if its open segment has room for the write that is
+// staged and for one more, else a segment.
+func (r *room) opening(stream uint8) int {
+	if r.rests[stream].Load() >= 2*cleanStage {
+		return 0
+	}
+	return int(r.state.segs.Bytes)
 }
 
 // reclaimable says whether checkpoints alone can free a segment.

@@ -74,6 +74,9 @@ func (seg *Segment) Returning() bool {
 	return seg.state == SegmentQuarantine || seg.state == SegmentSealed && seg.Used() == 0
 }
 
+// Detained reports whether readers keep the segment in quarantine.
+func (seg *Segment) Detained() bool { return seg.state == SegmentQuarantine && seg.readers.Load() != 0 }
+
 // Cleaned says whether the segment was cleaned, and a checkpoint later than done stores its pages elsewhere.
 func (seg *Segment) Cleaned(done uint64) bool { return done < seg.leaves }
 
