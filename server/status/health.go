@@ -129,8 +129,7 @@ func mergeVolume(v *Volume, nodes []Member, byName map[string]*Member, replies m
 func markStruck(v *Volume, owner *VolumeReport) {
 	for i := range v.Replicas {
 		r := &v.Replicas[i]
-		struck := func(o Replica) bool { return o.Node == r.Node && o.State != ReplicaInSync }
-		if slices.ContainsFunc(owner.Replicas, struck) {
+		if o := owner.replica(r.Node); o != nil && o.State != ReplicaInSync {
 			r.State = ReplicaStale
 		}
 	}
@@ -163,15 +162,10 @@ func mergeReplicas(v *Volume, owner *VolumeReport, byName map[string]*Member,
 			continue
 		}
 		healthy = false
-		if owner != nil {
-			if at := slices.IndexFunc(owner.Replicas, func(o Replica) bool {
-				return o.Node == r.Node
-			}); at >= 0 && owner.Replicas[at].State == ReplicaSyncing {
-				r.State = ReplicaSyncing
-				o := &owner.Replicas[at]
-				r.ResyncDone, r.ResyncTotal, r.ResyncSent, r.ResyncLeft = o.ResyncDone, o.ResyncTotal, o.ResyncSent,
-					o.ResyncLeft
-			}
+		if o := owner.replica(r.Node); o != nil && o.State == ReplicaSyncing {
+			r.State = ReplicaSyncing
+			r.ResyncDone, r.ResyncTotal, r.ResyncSent, r.ResyncLeft = o.ResyncDone, o.ResyncTotal, o.ResyncSent,
+				o.ResyncLeft
 		}
 	}
 	return healthy
@@ -197,6 +191,19 @@ func (r *Report) Volume(id vol.ID) *VolumeReport {
 	for i := range r.Volumes {
 		if r.Volumes[i].ID == id {
 			return &r.Volumes[i]
+		}
+	}
+	return nil
+}
+
+// replica returns what an owner reports of a node's copy; nil: nothing, or there is no owner.
+func (v *VolumeReport) replica(node string) *Replica {
+	if v == nil {
+		return nil
+	}
+	for i := range v.Replicas {
+		if v.Replicas[i].Node == node {
+			return &v.Replicas[i]
 		}
 	}
 	return nil
