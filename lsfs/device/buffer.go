@@ -7,22 +7,34 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// Buffers of hugeFrom bytes or more are whole huge pages: only such a mapping begins at one (Linux 6.7 and later). A
+// transfer from small pages takes an entry of the device's queue for each, so one of 1 MiB can fill that queue.
+const hugeFrom, hugePage = 512 << 10, 2 << 20
+
+// mapped is the length of the mapping for a buffer of n bytes.
+func mapped(n int) int {
+	if n < hugeFrom {
+		return n
+	}
+	return (n + hugePage - 1) &^ (hugePage - 1)
+}
+
 // AlignedBuffer returns n bytes of zeroed memory outside the Go heap, aligned to a page, for direct
 // I/O. The garbage collector does not know it: the owner returns it by FreeAligned. Getting one
 // costs a system call and page faults, so callers keep their buffers. Like make, it panics when
 // there is no memory, and when n is not positive.
 func AlignedBuffer(n int) []byte {
-	if b := recycled.take(n); b != nil {
-		return b
+	if b := recycled.take(mapped(n)); b != nil {
+		return b[:n:n]
 	}
-	b, err := unix.Mmap(-1, 0, n, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANON)
+	b, err := unix.Mmap(-1, 0, mapped(n), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANON)
 	if err != nil {
 		panic("device: map an aligned buffer: " + err.Error())
 	}
-	if n >= 2<<20 {
+	if n >= hugeFrom {
 		_ = unix.Madvise(b, unix.MADV_HUGEPAGE) // a hint
 	}
-	return b
+	return b[:n:n]
 }
 
 // FreeAligned returns a buffer to the system: exactly the slice from AlignedBuffer, or a shorter
@@ -31,7 +43,7 @@ func FreeAligned(b []byte) {
 	if b == nil {
 		return
 	}
-	b = b[:cap(b)] // x/sys looks the mapping up by its last byte
+	b = unsafe.Slice(unsafe.SliceData(b), mapped(cap(b))) // x/sys looks the mapping up by its last byte
 	if recycled.put(b) {
 		return
 	}
