@@ -8,8 +8,7 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// TestCopyBatch: operations that a resync copies share larger commits than others, and
-// one that is written among them is in no larger commit than without them.
+// TestCopyBatch: a commit that has both writes and copies of a resync is half as long as others.
 func TestCopyBatch(t *testing.T) {
 	r := newRig(t, 1, 64<<20)
 	s := r.start()
@@ -54,9 +53,9 @@ func TestCopyBatch(t *testing.T) {
 		kinds    string
 		min, max uint64
 	}{
-		{"cccccccccccc", 3, 5},  // four to a commit, less where a segment ends
-		{"wwwwwwwwwwww", 6, 8},  // two
-		{"ccwccwccwccw", 6, 12}, // a batch ends where a write would make it too large
+		{"cccccccccccc", 3, 5}, // four to a commit, less where a segment ends
+		{"wwwwwwwwwwww", 3, 5},
+		{"ccwccwccwccw", 6, 12},
 	} {
 		if n := run(x.kinds); n < x.min || x.max < n {
 			t.Errorf("%s: %d commits, want %d to %d", x.kinds, n, x.min, x.max)

@@ -39,7 +39,7 @@ const (
 	// gatherMost bounds the wait. Hosts that are still there have answered by then.
 	gatherMost = 2 * time.Millisecond
 	// gatherBytes is what a commit may have without waiting for more: writing that takes as long as a flush.
-	gatherBytes = commitTarget / 2
+	gatherBytes = 1 << 20
 	// gatherSkips bounds the commits between two attempts.
 	gatherSkips = 64
 )

@@ -15,14 +15,10 @@ import (
 )
 
 const (
-	// commitTarget bounds the bytes of a batch. Large writes arrive in parts of 256 KiB plus records: 1 MiB has room
-	// for three of them, 2 MiB for seven, with one flush. More than that only adds latency. The bound is never above an
-	// eighth of a segment, so that little space at the end of segments stays unused. An operation above it gets a
-	// commit of its own.
-	commitTarget = 2 << 20
-	// copyTarget is the bound of a batch that contains only blocks of a resync (OpCopy). No host waits for these, and
-	// with commitTarget a replica being filled spent half of its commit time in flushes.
-	copyTarget = 4 << 20
+	// commitTarget bounds the bytes of a batch. Large writes arrive in parts of 256 KiB plus records, and fifteen of
+	// them share a flush. More than that only adds latency. The bound is never above a quarter of a segment. An
+	// operation above it gets a commit of its own.
+	commitTarget = 4 << 20
 	// cleanStage bounds one write of the cleaner, which appends to streams beside the log.
 	cleanStage = 1 << 20
 	// OpBytesMax bounds the stored bytes of one operation, because an operation never spans two commits. In pools with

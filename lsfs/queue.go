@@ -205,8 +205,8 @@ func (s *Store) take() {
 	q.gather.over(q.n)
 	size := int64(format.CommitHeaderSize)
 	left := s.log.left.Load() // a hint: a stale value costs at most the end of a segment
-	written := min(s.commitMax, commitTarget, int64(s.segs.Bytes)/8)
-	limit := max(written, min(s.commitMax, copyTarget, int64(s.segs.Bytes)/4)) // of copies alone
+	target := min(commitTarget, int64(s.segs.Bytes)/4)
+	limit := min(s.commitMax, target)
 	blocks, most := 0, &s.cfg.portions
 	changed, room := int64(0), s.roomForPages()
 	clones := false
@@ -219,8 +219,8 @@ func (s *Store) take() {
 		}
 		// In a shared leaf the identities of all its blocks change, even if the operation touches only some of them.
 		changed += min(int64(work)+2*format.WordsPerPage, s.pg.Pages())
-		if op.Kind != OpCopy {
-			limit = written
+		if len(b.ops) > 0 && (op.Kind == OpCopy) != (b.ops[0].Kind == OpCopy) {
+			limit = min(limit, target/2) // a host's write does not wait long for blocks of a resync
 		}
 		if len(b.ops) > 0 && (alone || limit < size+n || left > int64(s.segs.Bytes)/minTail && left < roundUp(size+n) ||
 			most.blocks < blocks+work || room < changed || most.ops <= len(b.ops) || clones && op.afterShare(b.ops)) {

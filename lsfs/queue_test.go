@@ -13,7 +13,7 @@ import (
 // TestLongCommits: Kick leaves long operations to the committer and returns while the device
 // is at work; what waits meanwhile is one commit and not one for each.
 func TestLongCommits(t *testing.T) {
-	const parts, blocks = 8, 64 // the first, and seven that wait for it
+	const parts, blocks = 16, 64 // the first, and fifteen that wait for it
 	r := newRig(t, 1, 512<<20)
 	r.format(16 << 20)
 	s := r.start()
@@ -61,7 +61,7 @@ func TestLongCommits(t *testing.T) {
 	release()
 	until(t, "all are done", func() bool { return done.Load() == parts })
 	if n := commits() - was; n != 2 {
-		t.Errorf("%d commits for one write of 256 KiB and seven that came while it was written", n)
+		t.Errorf("%d commits for one write of 256 KiB and fifteen that came while it was written", n)
 	}
 	mustCheck(t, s)
 	mustClose(t, s)
