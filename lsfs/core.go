@@ -413,7 +413,8 @@ func (c core) roomToClean(n uint32) bool {
 	live, pages := int64(c.segs.At(n).Live()), pageBytes(int64(c.segs.At(n).Pages())/format.PageSize)
 	c.mu.RUnlock()
 	if live == 0 {
-		return pages+c.unwritten()+cleanSegments*int64(c.segs.Bytes) <= c.writable()
+		// cleanSegments stay free as a whole: after a crash, log and checkpoint each begin a new one.
+		return pages+c.unwritten()+cleanSegments*int64(c.segs.Bytes) <= c.unused()+c.rests[streamPages].Load()
 	}
 	return c.fitsMoves(movesLeast, int(pages)+c.opening(streamCold))
 }

@@ -98,11 +98,11 @@ func (e *edge) rest() {
 }
 
 // takeFree takes free segments out of use, until so many are left.
-func (e *edge) takeFree(left int32) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	for e.segs.Free() > left {
-		e.segs.Take(e.segs.LogClass())
+func takeFree(s *Store, left int32) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for s.segs.Free() > left {
+		s.segs.Take(s.segs.LogClass())
 	}
 }
 
@@ -124,7 +124,7 @@ func (e *edge) corner(free int32) {
 		e.t.Fatal(err)
 	}
 	e.rest()
-	e.takeFree(free)
+	takeFree(e.Store, free)
 }
 
 // TestCheckpointFits: in a pool that is as full as it gets, whose snapshots come and go while all of it is
@@ -194,7 +194,7 @@ func TestCleanerGivesUp(t *testing.T) {
 	t.Parallel()
 	e := newEdge(t, 1200, 0.95)
 	for range 1000 {
-		e.takeFree(e.reserve())
+		takeFree(e.Store, e.reserve())
 		e.queueOverwrites(1, 1)
 		if err := e.commit(); errors.Is(err, ErrNoSpace) {
 			return

@@ -1,11 +1,14 @@
 package lsfs
 
 import (
+	"math"
 	"math/rand/v2"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/twinsan/twinsan/lsfs/device/devicetest"
 	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/lsfs/format"
 	"github.com/twinsan/twinsan/vol"
@@ -18,7 +21,9 @@ const longSegment = 4 * cleanStage
 type laggard struct {
 	*Store
 	t      *testing.T
+	rig    *rig
 	client *client
+	zeros  int // bytes at the end of each block
 	seq    vol.Seq
 	blocks uint64 // written so far
 	stalls int
@@ -28,15 +33,22 @@ func newLaggard(t *testing.T, segments int64, segmentBytes uint32) *laggard {
 	r := newRig(t, 1, segments*int64(segmentBytes))
 	r.format(segmentBytes)
 	r.cfg.ScrubInterval, r.cfg.MergeInterval = -1, -1
-	l := &laggard{Store: r.start(), t: t}
+	l := &laggard{t: t, rig: r}
+	l.start()
 	mustCreate(t, l.Store, 1, 1<<20)
-	l.client = newClient(t, l.Store)
-	l.rooms().cleaner.turn.Lock()
-	t.Cleanup(func() {
-		l.rooms().cleaner.turn.Unlock()
-		mustClose(t, l.Store)
-	})
+	t.Cleanup(l.stop)
 	return l
+}
+
+func (l *laggard) start() {
+	l.Store = l.rig.start()
+	l.client = newClient(l.t, l.Store)
+	l.rooms().cleaner.turn.Lock()
+}
+
+func (l *laggard) stop() {
+	l.rooms().cleaner.turn.Unlock()
+	mustClose(l.t, l.Store)
 }
 
 // write writes new content. If the write has to wait for room, the cleaner works until it is done.
@@ -46,6 +58,7 @@ func (l *laggard) write(at, count int) {
 	for range count {
 		l.blocks++
 		data = append(data, noise(l.blocks)...)
+		clear(data[len(data)-l.zeros:])
 	}
 	synctest.Wait()
 	l.throttle.until.Store(0) // virtual time stands still while the cleaner works
@@ -68,21 +81,57 @@ func (l *laggard) stall() {
 	}
 }
 
+// fill writes new blocks, count at a time, until the pool is nearly full. It returns a function that overwrites so many
+// of them at a random place.
+func (l *laggard) fill(count int) (overwrite func()) {
+	used, rng := 0, rand.New(rand.NewPCG(1, 2))
+	for ; l.Room().Live < l.Room().Usable/100*95; used += count {
+		l.write(used, count)
+	}
+	return func() { l.write(rng.IntN(used-count), count) }
+}
+
 // TestLateCleaner: a pool with garbage is not full, wherever its streams stand when the cleaner begins.
 func TestLateCleaner(t *testing.T) {
 	oneClient(t)
 	t.Parallel()
 	for _, count := range []int{1, 16} {
 		synctest.Test(t, func(t *testing.T) {
-			l, used := newLaggard(t, 40, longSegment), 0
-			for ; l.Room().Live < l.Room().Usable/100*98; used += count {
-				l.write(used, count)
-			}
-			for rng := rand.New(rand.NewPCG(1, 2)); l.stalls < 5; {
-				l.write(rng.IntN(used-count), count)
+			l := newLaggard(t, 40, longSegment)
+			for overwrite := l.fill(count); l.stalls < 5; {
+				overwrite()
 			}
 		})
 	}
+}
+
+// TestCrashInReserve: the power fails again and again when the fewest segments are free, and each start leaves the rest
+// of the open segments unused. The blocks are short, so that moving them changes many pages.
+func TestCrashInReserve(t *testing.T) {
+	oneClient(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l := newLaggard(t, 120, cleanStage)
+		l.zeros = 3600
+		overwrite := l.fill(8)
+		for range 10 {
+			var mu sync.Mutex
+			disk, segs, least := l.rig.disks["disk0"], l.segs, int32(math.MaxInt32)
+			disk.Observe(func(devicetest.Op) {
+				mu.Lock()
+				defer mu.Unlock()
+				if free := segs.Free(); free < least {
+					least, l.rig.disks["disk0"] = free, disk.Crash(devicetest.CrashOptions{})
+				}
+			})
+			for was := l.stalls; l.stalls < was+2; {
+				overwrite()
+			}
+			l.stop()
+			l.start()
+			l.seq = l.Volume(1).built
+		}
+	})
 }
 
 // TestCleanerOpensOneSegment: with room to open just one segment, the cleaner gets on. It puts blocks of any age
@@ -92,16 +141,13 @@ func TestCleanerOpensOneSegment(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		l := newLaggard(t, smallPool+1, longSegment)
-		take := func() { l.segs.Change(func() { l.segs.Take(l.segs.LogClass()) }) }
-		for l.segs.Free() > 32 {
-			take()
-		}
+		takeFree(l.Store, 32)
 		l.stall()
 		if err := l.checkpoint(); err != nil {
 			t.Fatal(err)
 		}
 		for l.writable() >= 7*longSegment {
-			take()
+			takeFree(l.Store, l.segs.Free()-1)
 		}
 		l.segs.Change(func() {
 			for _, seg := range l.segs.All() {
@@ -115,6 +161,22 @@ func TestCleanerOpensOneSegment(t *testing.T) {
 			t.Error("the blocks went to the stream of their age")
 		}
 	})
+}
+
+// TestRoomForStart: the cleaner does not move pages into the segments that a start needs, however much room the open
+// ones have.
+func TestRoomForStart(t *testing.T) {
+	t.Parallel()
+	l := newLaggard(t, 40, longSegment)
+	if err := l.checkpoint(); err != nil {
+		t.Fatal(err)
+	}
+	for _, free := range []int32{cleanSegments, cleanSegments - 1} {
+		takeFree(l.Store, free)
+		if got := (core{l.Store}).roomToClean(l.ckpt.out.segment); got != (free == cleanSegments) {
+			t.Errorf("with %d free segments, there is room: %v", free, got)
+		}
+	}
 }
 
 // TestSlowReadIsNoFullPool: writes wait for segments that a slow read keeps from being freed.
