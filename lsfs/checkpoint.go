@@ -32,7 +32,7 @@ type checkpointer struct {
 	stats    *counters
 	store    checkpointStore
 	interval time.Duration // Config.CheckpointInterval
-	discard  bool          // Config.Discard
+	discards discards
 
 	backlog backlog
 	changed atomic.Bool // by operations since the last cut
@@ -199,6 +199,7 @@ func (c *checkpointer) writeCuts() {
 		select {
 		case _, ok := <-c.start:
 			if !ok {
+				c.discardLast()
 				return
 			}
 			c.writeCut()
@@ -211,6 +212,7 @@ func (c *checkpointer) writeCuts() {
 				c.mu.Unlock()
 				c.store.wake()
 			}
+			c.discardIdle(time.Now().Add(c.interval / 8))
 		}
 	}
 }
@@ -342,7 +344,8 @@ func (c *checkpointer) writeCheckpoint() error {
 		s.segs.AddPages(seg, -format.PageSize)
 	}
 	s.mu.Unlock()
-	c.room.gave(s.segs.EndQuarantine(c.number, c.discard, s.doubts.low.Load))
+	when := c.discards.when(c.stats.logBytes.Load())
+	c.room.gave(s.segs.EndQuarantine(c.number, when, s.doubts.low.Load))
 	return nil
 }
 

@@ -84,8 +84,8 @@ type Config struct {
 	// GarbageMax is the percentage of the pool that dead bytes may take before the cleaner works in the background.
 	// The usable size excludes it. Default 20, 5 to 50.
 	GarbageMax int
-	// Discard tells devices about freed segments. Default off: on preallocated files it would release the
-	// preallocated space.
+	// Discard tells devices about freed segments (see discards). Default off: on preallocated files it would release
+	// the preallocated space.
 	Discard bool
 
 	// ScrubInterval is how long a scrub of the whole pool may take, and how often one begins. Default 14 days;

@@ -54,7 +54,7 @@ func (t *Segments) TakeOf(class Class) uint32 {
 // Reserve makes a segment the next one of the log or of a stream.
 func (t *Segments) Reserve(n uint32) {
 	t.unfree(n)
-	t.all[n].state = SegmentNext
+	t.all[n].state, t.all[n].owed = SegmentNext, notOwed
 }
 
 // Open makes a reserved segment the open one of a stream.
@@ -128,17 +128,14 @@ func sized[T any](list []T, n int) []T {
 	return make([]T, n)
 }
 
-// discardsAtOnce is the number of segments that are looked at for discards before those are freed.
-const discardsAtOnce = 1024
-
 // EndQuarantine frees segments that entered quarantine at a cut before the one that is durable now, and returns their
-// number. With discard it tells the disks first. It takes the lock itself. It ends when halted returns true: then a
+// number. With DiscardNow it tells the disks first. It takes the lock itself. It ends when halted returns true: then a
 // count of references was too low, and no segment is reused until all counts are verified.
 //
 // LIVE: neither this checkpoint nor the one before names them, replay from either begins behind them, and no reader
 // uses them.
-func (t *Segments) EndQuarantine(number uint64, discard bool, halted func() bool) (given int) {
-	part := held
+func (t *Segments) EndQuarantine(number uint64, when Discarding, halted func() bool) (given int) {
+	part, discard := held, when == DiscardNow
 	if discard {
 		part = discardsAtOnce
 	}
@@ -157,6 +154,9 @@ func (t *Segments) EndQuarantine(number uint64, discard bool, halted func() bool
 				format.Invariant("LIVE", "segment %d in quarantine has %d live bytes", n, seg.Used())
 			}
 			t.Release(uint32(n))
+			if when == DiscardLater {
+				seg.owed = owedLater
+			}
 			given++
 		}
 		more = end < len(t.all) && !halt
@@ -168,26 +168,4 @@ func (t *Segments) EndQuarantine(number uint64, discard bool, halted func() bool
 // endsQuarantine reports whether a segment can be freed when checkpoint number is durable.
 func (seg *Segment) endsQuarantine(number uint64) bool {
 	return seg.state == SegmentQuarantine && seg.cut < number && seg.readers.Load() == 0
-}
-
-// discard tells the disks which segments of [first, end) hold nothing any more. A disk may take milliseconds for each
-// segment, so discard holds no lock meanwhile. The segments are freed after it: until then nothing new is written to
-// them, and their disk stays in the pool.
-func (t *Segments) discard(first, end int, number uint64, halted func() bool) {
-	var list []uint32
-	t.mu.RLock()
-	for n := first; n < min(end, len(t.all)); n++ {
-		if seg := &t.all[n]; seg.endsQuarantine(number) && seg.Used() == 0 {
-			list = append(list, uint32(n))
-		}
-	}
-	t.mu.RUnlock()
-	for _, n := range list {
-		if halted() {
-			return // the segments stay in quarantine
-		}
-		d, off := t.Locate(format.MakeAddr(n, 0))
-		// This is only a hint: a disk that cannot discard loses nothing.
-		_ = d.Discard(off, int64(t.Bytes))
-	}
 }

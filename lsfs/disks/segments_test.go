@@ -44,7 +44,7 @@ func TestLifeOfASegment(t *testing.T) {
 	if seg.Cleanable(0) || !seg.Returning() {
 		t.Error("an empty segment is to be cleaned")
 	}
-	end := func(number uint64) int { return s.EndQuarantine(number, true, func() bool { return halted }) }
+	end := func(number uint64) int { return s.EndQuarantine(number, DiscardNow, func() bool { return halted }) }
 	s.Cut(2, false, &root)
 	if end(2) != 0 {
 		t.Error("free although the checkpoint before names it")
