@@ -119,8 +119,8 @@ func (r *room) span() int32 {
 //	checkpoints   no limit
 //
 // All limits assume the worst case: a piece of work makes another page dirty for each of its blocks. The limits of
-// moves and of the cleaner count the rest of open segments too. Log, checkpoint and cleaner may each open a
-// segment at the moment when operations stop, and that must not use up the room between the limits.
+// moves and of the cleaner count the rest of open segments too. Log, checkpoint and cleaner may each open a segment at
+// the moment when operations stop, and that must not use up the room between the limits.
 
 // reserve is the number of segments that operations must leave free. It has room for the next piece of work, and twice
 // the room for the pages that are dirty now, because others become dirty while these are written.
