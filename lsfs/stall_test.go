@@ -185,10 +185,18 @@ func TestSlowReadIsNoFullPool(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLaggard(t, 64, format.SegmentMin)
 		l.stall()
-		for n := range uint32(l.segs.Count()) {
-			l.segs.Hold(format.MakeAddr(n, 0))
-			time.AfterFunc(3*time.Second, func() { l.segs.LetGo(format.MakeAddr(n, 0)) })
+		all := func(f func(format.Addr)) {
+			for n := range uint32(l.segs.Count()) {
+				f(format.MakeAddr(n, 0))
+			}
 		}
+		all(l.segs.Hold)
+		var reader sync.WaitGroup
+		defer reader.Wait()
+		reader.Go(func() {
+			time.Sleep(3 * time.Second)
+			all(l.segs.LetGo)
+		})
 		l.write(0, 1)
 	})
 }
