@@ -53,12 +53,16 @@ func (t *Segments) tell(n uint32) {
 // DiscardIdle makes up for the discards of segments that have stayed free since before its last call. It takes the
 // lock itself, and ends when stop returns true. It must not run beside EndQuarantine.
 func (t *Segments) DiscardIdle(stop func() bool) {
+	if !t.owing {
+		return // a large pool has millions of segments to look at
+	}
 	var owing []uint32
 	for n, seg := range t.Scan() {
 		if seg.owed != notOwed {
 			owing = append(owing, n)
 		}
 	}
+	t.owing = len(owing) > 0
 	for _, n := range owing {
 		if stop() {
 			return

@@ -155,7 +155,7 @@ func (t *Segments) EndQuarantine(number uint64, when Discarding, halted func() b
 			}
 			t.Release(uint32(n))
 			if when == DiscardLater {
-				seg.owed = owedLater
+				seg.owed, t.owing = owedLater, true
 			}
 			given++
 		}

@@ -44,6 +44,8 @@ type Segments struct {
 	live    atomic.Int64          // sum of live and pages
 	data    atomic.Int64          // sum of live
 	astray  atomic.Bool           // some segments are of another class than was wanted
+
+	owing bool // some segment may have a discard that was put off; used by EndQuarantine and DiscardIdle only
 }
 
 // segmentsSpare is the number of segments that can be added, with new disks, while a store is open. For more the store
