@@ -48,6 +48,7 @@ func (c *checkpointer) discardIdle(deadline time.Time) {
 // discardLast makes up for as many discards as a store that closes has time for.
 func (c *checkpointer) discardLast() {
 	deadline := time.Now().Add(2 * time.Second)
+	// A segment that was freed lately becomes due in the first pass, and is discarded in the second.
 	c.discardIdle(deadline)
-	c.discardIdle(deadline) // those that the first call left for the next
+	c.discardIdle(deadline)
 }
