@@ -90,28 +90,19 @@ func (n *Node) forward(v *Volume, l *link.Link, epoch vol.Epoch, r *Request) {
 		r.Scratch = n.now().After(n.timing.Drop)
 	}
 	ownData(r) // kept, to be sent again if the owner refuses
-	f := &n.forwards
-	f.mu.Lock()
-	f.last++
-	id := f.last
-	if f.open == nil {
-		f.open = map[uint64]forwarded{}
-	}
-	f.open[id] = forwarded{v, r, l, n.now().After(n.timing.Drop)}
-	f.mu.Unlock()
-	if r.Abandoned != nil && r.Abandoned.Load() {
-		// It may have been abandoned just before it was added to the table.
-		n.endForwards(errNeverSent, func(x *forwarded) bool { return x.r == r })
-		return
-	}
-	out := l.Begin()
+	// Once r is in the table, another goroutine may complete it. So its data is copied to the link first.
+	abandoned, out := r.Abandoned, l.Begin()
 	at := len(out)
 	out = wire.AppendForward(wire.Begin(out), &b)
 	metaLen := len(out) - at - wire.HeaderLen
-	out = wire.End(append(out, data...), at, wire.Header{Type: wire.Forward, Volume: uint64(v.id), Epoch: uint64(epoch),
-		Seq: id},
-		metaLen)
-	if !l.Queue(out) { // it never left
+	out = append(out, data...)
+	id := n.forwards.add(forwarded{v, r, l, n.now().After(n.timing.Drop)})
+	out = wire.End(out, at, wire.Header{Type: wire.Forward, Volume: uint64(v.id), Epoch: uint64(epoch), Seq: id}, metaLen)
+	gone := abandoned != nil && abandoned.Load() // perhaps just before it was added to the table
+	if gone {
+		out = out[:at]
+	}
+	if !l.Queue(out) || gone { // it never left
 		n.endForwards(errNeverSent, func(x *forwarded) bool { return x.l == l && x.r == r })
 	}
 }

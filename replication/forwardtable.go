@@ -6,7 +6,7 @@ import (
 	"github.com/twinsan/twinsan/replication/link"
 )
 
-// forwarding is the table of requests that wait for the owner's answer.
+// forwarding is the table of requests that wait for the owner's answer. The lock of a link comes before mu.
 type forwarding struct {
 	mu     sync.Mutex
 	last   uint64
@@ -27,6 +27,18 @@ type forwarded struct {
 type settling struct {
 	left map[uint64]bool
 	done chan struct{} // closed when none is left
+}
+
+// add puts a request into the table and returns its number.
+func (f *forwarding) add(x forwarded) uint64 {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.open == nil {
+		f.open = map[uint64]forwarded{}
+	}
+	f.last++
+	f.open[f.last] = x
+	return f.last
 }
 
 // removeLocked removes a request from the table.

@@ -174,8 +174,7 @@ func (n *Node) finish(works []*work) {
 	for _, w := range works {
 		if r := w.req; r != nil {
 			w.req = nil
-			r.Err, r.Scratch = translate(w.err), nil
-			r.Done(r)
+			endRequest(r, translate(w.err))
 		} else if w.then != nil {
 			w.then(w.err)
 		}

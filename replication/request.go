@@ -1,7 +1,6 @@
 package replication
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"sync/atomic"
@@ -87,7 +86,7 @@ type Request struct {
 	// a failover. Only for OpWrite of whole logical blocks, at most AtomicBytesMax.
 	Atomic bool
 	// Borrowed: Data is valid only until Submit returns (it lies in a receive
-	// buffer). The volume consumes it inside Submit or copies it. Only OpWrite.
+	// buffer). The volume consumes it inside Submit or copies it; after a copy Data is nil at Done. Only OpWrite.
 	Borrowed bool
 
 	Source    vol.ID // OpClone
@@ -129,6 +128,8 @@ type Request struct {
 
 	// Scratch belongs to the volume while it has the request.
 	Scratch any
+
+	kept *[]byte // the buffer of Data, if that is a copy of borrowed data
 
 	refusal error // error of Recheck: no other part of the request is sequenced
 	begun   bool  // an earlier attempt has written a part: the request must not be refused any more
@@ -218,16 +219,9 @@ func translate(err error) error {
 	}
 }
 
-// ownData copies borrowed data, so that it stays valid after Submit.
-func ownData(r *Request) {
-	if r.Borrowed {
-		r.Data = bytes.Clone(r.Data)
-		r.Borrowed = false
-	}
-}
-
-// endRequest completes a request that was never sequenced.
+// endRequest completes a request.
 func endRequest(r *Request, err error) {
+	dropData(r)
 	r.Err = err
 	r.Scratch = nil
 	r.Done(r)

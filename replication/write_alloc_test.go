@@ -1,7 +1,9 @@
 package replication
 
 import (
+	"bytes"
 	"encoding/binary"
+	"runtime"
 	"testing"
 
 	"github.com/twinsan/twinsan/tests/lab"
@@ -27,5 +29,46 @@ func TestWriteAllocates(t *testing.T) {
 	}
 	if got := testing.AllocsPerRun(500, write); got > most && !lab.Race { // the detector empties pools at random
 		t.Errorf("%v allocations for each write, want %d at most", got, most)
+	}
+}
+
+// TestForwardedWriteAllocates: a write with borrowed data that is forwarded, and divided at the owner, is copied on
+// both nodes. These copies are used again, and each write stores its own bytes.
+func TestForwardedWriteAllocates(t *testing.T) {
+	const size, atOnce, rounds = 2 * partBytes, 4, 32
+	owner, other := newBench(t).pair(atOnce * size)
+	done := make(chan error, atOnce)
+	data, got := make([]byte, size), make([]byte, size)
+	content := func(round, i int) []byte {
+		for at := 0; at < size; at += blockSize {
+			binary.LittleEndian.PutUint64(data[at:], uint64((round*atOnce+i)*size+at+1))
+		}
+		return data
+	}
+	var before, after runtime.MemStats
+	for round := range 2 * rounds {
+		if round == rounds {
+			runtime.ReadMemStats(&before)
+		}
+		for i := range atOnce {
+			other.Volume(1).Submit(&Request{Op: OpWrite, Off: uint64(i * size), Len: size, Data: content(round, i),
+				Borrowed: true, Done: func(r *Request) { done <- r.Err }})
+		}
+		other.Kick()
+		for range atOnce {
+			if err := <-done; err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	runtime.ReadMemStats(&after)
+	if each := (after.TotalAlloc - before.TotalAlloc) / (rounds * atOnce); each > size/2 && !lab.Race {
+		t.Errorf("%d bytes are allocated for each write of %d", each, size)
+	}
+	for i := range atOnce {
+		err := owner.Volume(1).copy.replica.Load().Read(t.Context(), uint64(i*size), got)
+		if err != nil || !bytes.Equal(got, content(2*rounds-1, i)) {
+			t.Errorf("write %d has stored other bytes: %v", i, err)
+		}
 	}
 }
