@@ -8,8 +8,8 @@ import (
 
 // batch is the commit under construction. It belongs to the committing role.
 //
-// The staging buffer is filled in this order: first the records, without addresses; then, with the log's turn,
-// addresses and payload; then the header.
+// The staging buffer is filled in this order: first the records, without addresses, and the uncompressed blocks; then,
+// with the log's turn, addresses and the other blocks; then the header.
 type batch struct {
 	buf     []byte // aligned staging: header, records, payload
 	end     int    // end of the records
@@ -23,6 +23,8 @@ type batch struct {
 	pinned  []BID             // identities that probe has pinned
 	relaxed bool              // all operations are
 	bytes   int64             // stored bytes of fresh
+	wholes  int               // blocks of fresh that are not compressed
+	wholeAt int               // where in buf these are staged; 0: nowhere
 	copies  int64             // pages that clones and copies of shared pages add
 	before  format.Position
 	plain   [dedup.BlockSize]byte // content of a block on its way to the cache
@@ -48,25 +50,75 @@ type fresh struct {
 // mark is how many new blocks a batch has before an operation.
 type mark struct {
 	fresh    int
+	wholes   int
 	bytes    int64
 	allotted allotment
 }
 
-func (b *batch) mark(a allotment) mark { return mark{len(b.fresh), b.bytes, a} }
+func (b *batch) mark(a allotment) mark { return mark{len(b.fresh), b.wholes, b.bytes, a} }
 
-// hasWhole says whether a new block of the batch is stored uncompressed.
-func (b *batch) hasWhole() bool {
-	for i := range b.fresh {
-		if len(b.fresh[i].Data) == dedup.BlockSize {
-			return true
+// plan chooses the place of the uncompressed blocks: the first page behind the records of all operations.
+func (b *batch) plan() {
+	end := b.end
+	for _, op := range b.ops {
+		end += int(op.recordBytes)
+	}
+	b.wholeAt = roundUp(end)
+}
+
+// bring copies an uncompressed block to the next free place for one, and returns the copy. Other blocks it returns as
+// they are. A block has left the processor's caches while it waited: checking the copy fetches it from RAM only once.
+func (b *batch) bring(data []byte) []byte {
+	at := b.wholeAt + b.wholes*dedup.BlockSize
+	if len(data) != dedup.BlockSize || len(b.buf) < at+len(data) {
+		return data
+	}
+	return append(b.buf[at:at], data...)
+}
+
+// add adds a new block, the one that was brought last.
+func (b *batch) add(f fresh) {
+	b.slots.put(f.bid.slot(), len(b.fresh))
+	b.fresh = append(b.fresh, f)
+	b.bytes += int64(len(f.Data))
+	if len(f.Data) == dedup.BlockSize {
+		b.wholes++
+	}
+}
+
+// payloadOff is where the stored bytes begin in the commit. Uncompressed blocks come first, each on a page of the
+// device of its own, so that reading one later takes one page and not two.
+func (b *batch) payloadOff() int {
+	if page := roundUp(b.end); b.wholes > 0 && roundUp(page+int(b.bytes)) <= len(b.buf) {
+		return page
+	}
+	return b.end
+}
+
+// putPayload gives the new blocks their addresses in a commit at base, and completes the payload. The compressed
+// blocks follow the others, packed to the byte.
+func (b *batch) putPayload(base format.Addr) {
+	off := b.payloadOff()
+	clear(b.buf[b.end:off])
+	staged := off == b.wholeAt // not if operations have failed or were put back, and the records are a page shorter
+	for _, whole := range [...]bool{true, false} {
+		for i := range b.fresh {
+			f := &b.fresh[i]
+			if (len(f.Data) == dedup.BlockSize) != whole {
+				continue
+			}
+			if !whole || !staged {
+				copy(b.buf[off:], f.Data)
+			}
+			f.addr = base + format.Addr(off)
+			off += len(f.Data)
 		}
 	}
-	return false
 }
 
 func (b *batch) reset() {
 	b.end, b.n, b.bytes, b.copies = format.CommitHeaderSize, 0, 0, 0
-	b.relaxed = false
+	b.wholes, b.wholeAt, b.relaxed = 0, 0, false
 	clear(b.fresh)
 	b.slots.reset()
 	clear(b.begun)

@@ -153,7 +153,7 @@ func (s *Store) unstage(was *mark) {
 	b.slots.dropFrom(was.fresh)
 	clear(b.begun) // the frontier may be before these pages again
 	clear(b.fresh[was.fresh:])
-	b.fresh, b.bytes = b.fresh[:was.fresh], was.bytes
+	b.fresh, b.wholes, b.bytes = b.fresh[:was.fresh], was.wholes, was.bytes
 }
 
 // stageCopies checks an operation that has to copy shared pages: there must be room for the copies, and for another
@@ -198,7 +198,7 @@ func (s *Store) stageBlocks(v *Volume, op *Op, at []byte) error {
 			bid = op.Pinned[i]
 		} else {
 			// CHECKED: the bytes still have the checksum that the reduction gave them, on this node or another.
-			if sum := dedup.Sum(blk.Data); sum != blk.Sum {
+			if sum := dedup.Sum(b.bring(blk.Data)); sum != blk.Sum {
 				return fmt.Errorf("volume %d block %d: checksum %08x, expected %08x: %w", op.Volume,
 					uint64(op.Start)+uint64(i), sum, blk.Sum, ErrInvalidOp)
 			}
@@ -214,13 +214,11 @@ func (s *Store) stageBlocks(v *Volume, op *Op, at []byte) error {
 			if err != nil {
 				return err
 			}
-			b.slots.put(bid.slot(), len(b.fresh))
 			f := fresh{bid: bid, Block: blk, warm: op.Warm}
 			if i < len(op.Plain) {
 				f.plain = op.Plain[i]
 			}
-			b.fresh = append(b.fresh, f)
-			b.bytes += int64(len(blk.Data))
+			b.add(f)
 			if !dedup.IsLost(blk.Encoding, len(blk.Data)) {
 				s.index.Insert(&blk.Fingerprint, bid.slot())
 			}
@@ -301,30 +299,15 @@ func (s *Store) stageRef(bid BID, fp *dedup.Fingerprint, to []byte) error {
 }
 
 // write gives the staged records their addresses and writes the commit, durably unless the batch is relaxed.
-//
-// Uncompressed blocks come first, each on a page of the device of its own, so that reading one later takes one page
-// and not two. The compressed blocks follow, packed to the byte.
 func (s *Store) write() error {
 	b := &s.batch
-	payloadOff := b.end
-	if whole := int(roundUp(b.end)); b.hasWhole() && roundUp(whole+int(b.bytes)) <= len(b.buf) {
-		payloadOff = whole
-		clear(b.buf[b.end:whole])
-	}
+	payloadOff := b.payloadOff()
 	base, err := s.log.begin(roundUp(payloadOff + int(b.bytes)))
 	if err != nil {
 		return err
 	}
 	b.before = s.log.position()
-	off := payloadOff
-	for _, whole := range [...]bool{true, false} {
-		for i := range b.fresh {
-			if f := &b.fresh[i]; (len(f.Data) == dedup.BlockSize) == whole {
-				f.addr = base + format.Addr(off)
-				off += copy(b.buf[off:], f.Data)
-			}
-		}
-	}
+	b.putPayload(base)
 	for at := format.CommitHeaderSize; at < b.end; {
 		r, rest, err := format.NextRecord(b.buf[at:b.end])
 		if err != nil {
@@ -356,7 +339,7 @@ func (s *Store) write() error {
 			when = copied
 		}
 	}
-	if err := s.log.commit(b.buf, when, b.n, b.end-format.CommitHeaderSize, payloadOff, off-payloadOff); err != nil {
+	if err := s.log.commit(b.buf, when, b.n, b.end-format.CommitHeaderSize, payloadOff, int(b.bytes)); err != nil {
 		return err
 	}
 	s.stats.batch.add(uint64(b.n))

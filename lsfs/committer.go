@@ -143,6 +143,7 @@ func (s *Store) runBatch(refuse bool) {
 	}
 	s.nextRound()
 	b.reset()
+	b.plan()
 	s.known = b.known
 	s.foreseeProbes(b.ops)
 	if len(b.ops) > 1 {
