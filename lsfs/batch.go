@@ -57,6 +57,9 @@ type mark struct {
 
 func (b *batch) mark(a allotment) mark { return mark{len(b.fresh), b.wholes, b.bytes, a} }
 
+// several says whether the batch has more than one block. One alone has no misses that could overlap.
+func (b *batch) several() bool { return len(b.ops) > 1 || b.ops[0].Count > 1 }
+
 // plan chooses the place of the uncompressed blocks: the first page behind the records of all operations.
 func (b *batch) plan() {
 	end := b.end

@@ -146,7 +146,7 @@ func (s *Store) runBatch(refuse bool) {
 	b.plan()
 	s.known = b.known
 	s.foreseeProbes(b.ops)
-	if len(b.ops) > 1 {
+	if b.several() {
 		s.prefetch(b.ops)
 	}
 	defer s.gaps.close()
@@ -182,7 +182,7 @@ func (s *Store) runBatch(refuse bool) {
 			if s.gaps.tolerant {
 				s.ckpt.askForCut() // after it no start needs the unreadable page
 			}
-			if len(b.ops) > 1 || b.ops[0].Count > 1 { // one block has no misses to overlap
+			if b.several() {
 				s.foreseeApply(b)
 			}
 			if err = s.applyBatch(); err == nil {

@@ -104,6 +104,7 @@ func (c *mover) read(n uint32) error {
 }
 
 func (c *mover) contents(n uint32) error {
+	c.look(n)
 	if err := c.records(n, c.record); err != nil {
 		return err
 	}

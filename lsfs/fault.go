@@ -47,6 +47,21 @@ func (s *state) prefetch(ops []*Op) {
 	}
 }
 
+// prefetchMoves is prefetch for the identities of blocks that move.
+func (s *state) prefetchMoves(moves []move) {
+	for range prefetchRounds {
+		s.needs.Reset()
+		s.mu.RLock()
+		for i := range moves {
+			s.scanIdentity(moves[i].bid)
+		}
+		s.mu.RUnlock()
+		if len(s.needs.Missing) == 0 || s.pg.FaultAll(s.needs.Missing, true) != nil {
+			return
+		}
+	}
+}
+
 // prefetchRecords is prefetch for records that are about to be replayed. It guesses, as the earlier records may
 // change which pages the later ones need, but the guess is a good one.
 func (s *state) prefetchRecords(all [][]byte) {

@@ -34,9 +34,10 @@ type mover struct {
 	moves  []move                  // staged, with addresses relative to the write
 	filled int                     // bytes of payload staged
 	placed []move                  // written, not logged yet
-	found  format.Entry            // scratch
-	torn   *CorruptError           // a damaged commit of the segment; nil: none
-	unread time.Time               // when the first of the unread segments failed; zero: there are none
+	ahead  lookahead
+	found  format.Entry  // scratch
+	torn   *CorruptError // a damaged commit of the segment; nil: none
+	unread time.Time     // when the first of the unread segments failed; zero: there are none
 
 	squeeze bool // the segment's blocks are recompressed
 	packing recompressor
@@ -48,6 +49,7 @@ type mover struct {
 // moverStore is what emptying a segment needs of the store.
 type moverStore interface {
 	entry(b BID, e *format.Entry, f func()) (alive bool, err error)
+	fetchEntries(list []BID)
 	rewritePage(id uint32, at format.Addr, stored []byte) error
 	rewriteDirectory(j int, at format.Addr)
 	fitsMoves(blocks, bytes int) bool

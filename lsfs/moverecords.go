@@ -98,7 +98,7 @@ func (c *mover) block(n uint32, bid BID, at format.Addr) error {
 		return nil
 	}
 	e := &c.found
-	if alive, err := c.core.entry(bid, e, nil); !alive || err != nil || e.Addr != at {
+	if alive, err := c.entry(bid, e); !alive || err != nil || e.Addr != at {
 		return err
 	}
 	data := c.buf[at.Offset() : at.Offset()+uint32(e.Len)]
@@ -138,7 +138,7 @@ func (c *mover) members(n uint32, r format.Record, from, to int) error {
 			return nil
 		}
 		l := &live[count]
-		alive, err := c.core.entry(BID(m.BID), &l.e, nil)
+		alive, err := c.entry(BID(m.BID), &l.e)
 		if err != nil {
 			return err
 		}
@@ -194,31 +194,67 @@ func (c *mover) members(n uint32, r format.Record, from, to int) error {
 	return nil
 }
 
-// worthPacking says whether more than an eighth of the segment that was read is blocks that could get shorter.
-func (c *mover) worthPacking(n uint32) bool {
-	bytes := 0
-	count := func(at format.Addr, length uint16, enc dedup.Encoding) {
-		if at.Segment() == n && (enc == dedup.S2 || enc == dedup.Zstd) {
-			bytes += int(length)
-		}
-	}
-	_ = c.records(n, func(_ uint32, _ format.Addr, r format.Record) error {
+// blocks calls f for each block that was written to the segment that was read, in order, whether it lives or not.
+func (c *mover) blocks(n uint32, f func(b BID, length uint16, enc dedup.Encoding)) {
+	_ = c.records(n, func(_ uint32, _ format.Addr, r format.Record) error { // contents meets the error again
 		switch r.Kind {
 		case format.RecordWrite, format.RecordCopy:
 			var e format.BlockEntry
 			for i := range int(r.Op().Count) {
-				if r.Block(i, &e); e.BID != 0 && !e.Ref {
-					count(e.Addr, e.Len, e.Encoding)
+				if r.Block(i, &e); e.BID != 0 && !e.Ref && e.Addr.Segment() == n {
+					f(BID(e.BID), e.Len, e.Encoding)
 				}
 			}
 		case format.RecordMove:
 			var m format.Move
 			for i := range r.Count() {
-				r.Move(i, &m)
-				count(m.New, m.Len, m.Encoding)
+				if r.Move(i, &m); m.New.Segment() == n {
+					f(BID(m.BID), m.Len, m.Encoding)
+				}
 			}
 		}
 		return nil
 	})
+}
+
+// worthPacking says whether more than an eighth of the segment that was read is blocks that could get shorter.
+func (c *mover) worthPacking(n uint32) bool {
+	bytes := 0
+	c.blocks(n, func(_ BID, length uint16, enc dedup.Encoding) {
+		if enc == dedup.S2 || enc == dedup.Zstd {
+			bytes += int(length)
+		}
+	})
 	return int(c.segs.Bytes)/8 < bytes
+}
+
+// lookahead lists the identities of a segment's blocks, in the order in which the mover asks for their entries. In a
+// large pool each entry is on another page that is not in RAM.
+type lookahead struct {
+	list    []BID
+	next    int // the mover asks for none before it any more
+	fetched int // the pages before it were read
+}
+
+// lookaheadBlocks is for how many blocks the pages are read together: a small part of the fewest frames.
+const lookaheadBlocks = 128
+
+// look lists the identities of the segment that was read.
+func (c *mover) look(n uint32) {
+	a := &c.ahead
+	*a = lookahead{list: a.list[:0]}
+	c.blocks(n, func(b BID, _ uint16, _ dedup.Encoding) { a.list = append(a.list, b) })
+}
+
+// entry reads the entry of the segment's next block. If that takes a read, it reads for the following blocks too.
+func (c *mover) entry(b BID, e *format.Entry) (alive bool, err error) {
+	a := &c.ahead
+	for a.next < len(a.list) && a.list[a.next] != b {
+		a.next++
+	}
+	if a.fetched <= a.next && a.next < len(a.list) {
+		a.fetched = min(a.next+lookaheadBlocks, len(a.list))
+		c.core.fetchEntries(a.list[a.next:a.fetched])
+	}
+	return c.core.entry(b, e, nil)
 }

@@ -36,6 +36,7 @@ func (s *Store) restFits(lost *disks.Disk) bool {
 // runMoves stores blocks at new places. Blocks that changed since they were read
 // are left out here and again when applied.
 func (s *Store) runMoves(moves []move) error {
+	s.prefetchMoves(moves)
 	var e format.Entry
 	live := moves[:0]
 	for _, m := range moves {

@@ -11,16 +11,17 @@ import (
 
 // pageReader reads pages of metadata from the devices of the pool, and repairs damaged ones from parity.
 type pageReader struct {
-	segs    *disks.Segments
-	pool    [16]byte
-	damages *damages
-	changed *atomic.Bool // set to have a checkpoint write repaired pages elsewhere
+	segs     *disks.Segments
+	readPool *device.ReadPool
+	pool     [16]byte
+	damages  *damages
+	changed  *atomic.Bool // set to have a checkpoint write repaired pages elsewhere
 }
 
 // readPage reads and checks a page. The caller keeps the segment from being reused.
 func (p *pageReader) readPage(buf []byte, e format.DirEntry) error {
 	d, off := p.segs.Locate(e.Addr)
-	if err := d.ReadAt(buf[:format.PageSize], off); err != nil {
+	if err := p.readPool.ReadAt(d, buf[:format.PageSize], off); err != nil {
 		return p.damages.report(corruptAt(p.segs, "page", e.Addr, e.Sum, 0, err))
 	}
 	// CHECKED: no page is used before its checksum agrees with the directory.
@@ -70,10 +71,7 @@ func (p *pageReader) rebuilt(what string, at format.Addr) {
 }
 
 // pageDisks lets the pager read pages from the devices of the pool.
-type pageDisks struct {
-	*pageReader
-	reads *device.ReadPool
-}
+type pageDisks struct{ *pageReader }
 
 func (d pageDisks) Hold(a format.Addr) bool {
 	if !d.segs.Valid(a, format.PageSize) {
@@ -97,7 +95,7 @@ func (d pageDisks) ReadPage(buf []byte, e format.DirEntry) (moved bool, err erro
 
 func (d pageDisks) Plan(r *device.Read, a format.Addr) { r.Device, r.Off = d.segs.Locate(a) }
 
-func (d pageDisks) ReadBatch(batch []*device.Read) { _ = d.reads.ReadBatch(batch) } // each read has its own error
+func (d pageDisks) ReadBatch(batch []*device.Read) { _ = d.readPool.ReadBatch(batch) } // each read has its own error
 
 // roundUp rounds a number of bytes up to whole pages.
 func roundUp[T uint32 | int | int64](n T) T {

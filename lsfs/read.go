@@ -166,23 +166,29 @@ func (v *Volume) resolveChosen(ctx context.Context, rc *readContext, first uint6
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		rc.blocks = rc.blocks[:0]
-		missing, err := v.tryResolve(rc, first, count, index, have)
-		if err == nil && missing == 0 {
+		rc.blocks, rc.missing = rc.blocks[:0], rc.missing[:0]
+		err := v.tryResolve(rc, first, count, index, have)
+		if err == nil && len(rc.missing) == 0 {
 			return nil
 		}
 		s.letGo(rc)
 		if err != nil {
 			return err
 		}
-		if err := s.pg.Fault(missing, false); err != nil {
+		next := rc.missing[0]
+		if len(rc.missing) > 1 {
+			s.pg.Fetch(rc.missing)
+		}
+		if err := s.pg.Fault(next, false); err != nil {
 			return err
 		}
 	}
 }
 
+// tryResolve is one attempt of resolveChosen. It lists the pages that it lacks in rc.missing: after many small
+// overwrites each block may have its identity on another page.
 func (v *Volume) tryResolve(rc *readContext, first uint64, count int, index []uint32,
-	have func(i int, bid BID) bool) (missing uint32, err error) {
+	have func(i int, bid BID) bool) error {
 	s := v.s
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -191,9 +197,10 @@ func (v *Volume) tryResolve(rc *readContext, first uint64, count int, index []ui
 		span = uint64(index[count-1]) + 1
 	}
 	if err := v.present(first, span); err != nil {
-		return 0, fmt.Errorf("read volume %d block %d+%d of %d: %w", v.id, first, span, v.size.Load(), err)
+		return fmt.Errorf("read volume %d block %d+%d of %d: %w", v.id, first, span, v.size.Load(), err)
 	}
 	var data []byte
+	var missing uint32
 	shared, leafOf := false, ^uint64(0)
 	for i := range count {
 		if index != nil {
@@ -202,12 +209,14 @@ func (v *Volume) tryResolve(rc *readContext, first uint64, count int, index []ui
 		no := first + uint64(i)
 		if no>>pages.WordShift != leafOf {
 			leafOf = no >> pages.WordShift
-			if data, _, missing, _ = s.pg.Lookup(v.mapTree, pages.WordShift, no); missing != 0 {
-				return missing, nil
-			}
+			data, _, missing, _ = s.pg.Lookup(v.mapTree, pages.WordShift, no)
 			if rc.passing {
 				_, _, _, shared = s.pg.LeafOf(v.mapTree, no)
 			}
+		}
+		if missing != 0 {
+			rc.lacks(missing)
+			continue
 		}
 		bid := BID(0)
 		if data != nil {
@@ -218,10 +227,11 @@ func (v *Volume) tryResolve(rc *readContext, first uint64, count int, index []ui
 		}
 		at, _, missing := s.entryOf(bid)
 		if missing != 0 {
-			return missing, nil
+			rc.lacks(missing)
+			continue
 		}
 		if at == nil {
-			return 0, s.damages.report(&CorruptError{What: "map", Device: noDevice, BID: bid, Volume: v.id,
+			return s.damages.report(&CorruptError{What: "map", Device: noDevice, BID: bid, Volume: v.id,
 				Block: vol.BlockNo(no), Err: format.ErrInvalid})
 		}
 		rc.blocks = append(rc.blocks, located{index: i, bid: bid})
@@ -230,12 +240,12 @@ func (v *Volume) tryResolve(rc *readContext, first uint64, count int, index []ui
 		l.passing = rc.passing && !shared && format.EntryRefs(at) == 1
 		if !s.segs.Valid(l.e.Addr, uint32(l.e.Len)) || !readable(&l.e) {
 			rc.blocks = rc.blocks[:len(rc.blocks)-1]
-			return 0, s.damages.report(&CorruptError{What: "identity", Device: noDevice, BID: bid, Volume: v.id,
+			return s.damages.report(&CorruptError{What: "identity", Device: noDevice, BID: bid, Volume: v.id,
 				Block: vol.BlockNo(no), Err: format.ErrInvalid})
 		}
 		s.segs.Hold(l.e.Addr)
 	}
-	return 0, nil
+	return nil
 }
 
 // ReadReduced fills dst with the blocks from start on in their stored form; holes are dedup.Zero. The blocks' Data

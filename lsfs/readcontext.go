@@ -70,16 +70,17 @@ type origin struct {
 
 // readContext is the memory that a read needs beside its destination. It is leased, so that a read allocates nothing.
 type readContext struct {
-	from   *fetcher
-	large  bool
-	buf    []byte // aligned
-	blocks []located
-	runs   []device.Read
-	batch  []*device.Read
-	block  [dedup.BlockSize]byte
-	to     target
-	ahead  bool   // nobody waits for it yet
-	ended  uint64 // flights.ended, before the cache was asked
+	from    *fetcher
+	large   bool
+	buf     []byte // aligned
+	blocks  []located
+	missing []uint32 // pages to read before the blocks can be located
+	runs    []device.Read
+	batch   []*device.Read
+	block   [dedup.BlockSize]byte
+	to      target
+	ahead   bool   // nobody waits for it yet
+	ended   uint64 // flights.ended, before the cache was asked
 	// hosts is odd while a host waits for the read, and rises with each such read. looked is its value at the last look
 	// (readers.stuck).
 	hosts  atomic.Uint64
@@ -95,6 +96,13 @@ type readContext struct {
 	// Methods as values, made once.
 	cached func(i int, bid BID) bool
 	give   func(l *located, stored []byte) error
+}
+
+// lacks notes a missing page.
+func (rc *readContext) lacks(page uint32) {
+	if n := len(rc.missing); n == 0 || rc.missing[n-1] != page {
+		rc.missing = append(rc.missing, page)
+	}
 }
 
 // located is a stored block whose segment is held against reuse.

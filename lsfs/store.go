@@ -126,8 +126,9 @@ func (s *Store) assemble(c *Config, present []*disks.Disk, sb *format.Superblock
 	s.reads = device.NewReadPool(0)
 	s.damages.news, s.damages.stats, s.damages.segs = s.news, &s.stats, s.segs
 	s.damages.suspects.blocks = make(map[uint64]dedup.Fingerprint)
-	s.pageReader = pageReader{segs: s.segs, pool: s.id, damages: &s.damages, changed: &s.ckpt.changed}
-	s.openPages(pageDisks{&s.pageReader, s.reads}, s.cfg.MetadataBytes)
+	s.pageReader = pageReader{segs: s.segs, readPool: s.reads, pool: s.id, damages: &s.damages,
+		changed: &s.ckpt.changed}
+	s.openPages(pageDisks{&s.pageReader}, s.cfg.MetadataBytes)
 	s.ckpt.pages = s.pg.Cut()
 	r := &s.room
 	r.state, r.stats, r.garbage = &s.state, &s.stats, c.GarbageMax

@@ -161,6 +161,22 @@ func (p *ReadPool) ReadBatch(reads []*Read) error {
 	if len(reads) == 0 {
 		return nil
 	}
+	b, _ := batches.Get().(*batch)
+	defer batches.Put(b)
+	return p.perform(b, reads)
+}
+
+// ReadAt is d.ReadAt as a batch of one: while other reads are in flight it blocks no thread.
+func (p *ReadPool) ReadAt(d Device, buf []byte, off int64) error {
+	b, _ := batches.Get().(*batch)
+	defer batches.Put(b)
+	b.one.Device, b.one.P, b.one.Off = d, buf, off
+	err := p.perform(b, []*Read{&b.one})
+	b.one.Device, b.one.P = nil, nil
+	return err
+}
+
+func (p *ReadPool) perform(b *batch, reads []*Read) error {
 	here := 1
 	if !p.quicker(len(reads)) {
 		if len(reads) == 1 && p.ring.alone() {
@@ -169,7 +185,6 @@ func (p *ReadPool) ReadBatch(reads []*Read) error {
 			here = 0
 		}
 	}
-	b, _ := batches.Get().(*batch)
 	b.left.Add(len(reads) - here)
 	b.reads = append(b.reads[:0], reads[here:]...)
 	for _, r := range reads {
@@ -185,7 +200,6 @@ func (p *ReadPool) ReadBatch(reads []*Read) error {
 	}
 	b.left.Wait()
 	clear(b.reads)
-	batches.Put(b)
 	for _, r := range reads {
 		if r.Err != nil {
 			return r.Err
@@ -197,6 +211,7 @@ func (p *ReadPool) ReadBatch(reads []*Read) error {
 type batch struct {
 	left  sync.WaitGroup
 	reads []*Read
+	one   Read // for ReadAt
 }
 
 var batches = sync.Pool{New: func() any { return new(batch) }}

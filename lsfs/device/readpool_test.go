@@ -1,6 +1,7 @@
 package device_test
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"sync"
@@ -236,4 +237,33 @@ func TestReadPoolDoesNotAllocate(t *testing.T) {
 	if r.Err != nil {
 		t.Error(r.Err)
 	}
+}
+
+// TestReadPoolReadAt: many callers at once, of which one reads by itself, each get their own bytes and errors.
+func TestReadPoolReadAt(t *testing.T) {
+	const callers = 8
+	d := open(t, newFile(t, 1<<20), device.Options{})
+	pool := device.NewReadPool(2)
+	defer pool.Close()
+	var all sync.WaitGroup
+	for i := range callers {
+		all.Go(func() {
+			buf, off := device.AlignedBuffer(device.Align), int64(i)*device.Align
+			defer device.FreeAligned(buf)
+			want := bytes.Repeat([]byte{byte(1 + i)}, device.Align)
+			copy(buf, want)
+			if err := d.WriteAt(buf, off); err != nil {
+				t.Error(err)
+			}
+			for range 50 {
+				if clear(buf); pool.ReadAt(d, buf, d.Size()) == nil {
+					t.Error("no error behind the end")
+				}
+				if err := pool.ReadAt(d, buf, off); err != nil || !bytes.Equal(buf, want) {
+					t.Errorf("caller %d gets other bytes: %v", i, err)
+				}
+			}
+		})
+	}
+	all.Wait()
 }

@@ -1,8 +1,6 @@
 package pages
 
 import (
-	"slices"
-
 	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/format"
 )
@@ -22,6 +20,9 @@ type Disks interface {
 	// ReadBatch does many reads at once. Each read has its own error.
 	ReadBatch(batch []*device.Read)
 }
+
+// faultsMax bounds the calls of Fault that read at the same time. Further ones wait (BOUNDED).
+const faultsMax = 64
 
 // Fault makes a page resident. It takes the lock itself, and reads without it. With hold the page stays in RAM until
 // the next round: then the caller has the committing role. A page that is gone or resident already is no error: the
@@ -111,107 +112,5 @@ func (pg *Pager) Rewrite(id uint32, at format.Addr, stored []byte) (live bool, e
 		if done {
 			return true, nil
 		}
-	}
-}
-
-// manyMax is the number of pages that are read at once: as many as the readers have at the devices, and as many again
-// that wait.
-const manyMax = 32
-
-// many holds the buffers for reading many pages at once. It belongs to the committing role, also in replay. The pages
-// that a batch of operations needs are known beforehand: reading them one after the other would take many times as
-// long.
-type many struct {
-	buf     []byte // aligned, made at first use
-	reads   [manyMax]device.Read
-	batch   []*device.Read
-	ids     [manyMax]uint32
-	entries [manyMax]format.DirEntry
-}
-
-// FaultAll is Fault for many pages. It sorts and compacts ids. The caller has the committing role.
-func (pg *Pager) FaultAll(ids []uint32, hold bool) error {
-	if len(ids) == 1 {
-		return pg.Fault(ids[0], hold)
-	}
-	m := &pg.many
-	if m.buf == nil {
-		m.buf = device.AlignedBuffer(manyMax * format.PageSize)
-		m.batch = make([]*device.Read, 0, manyMax)
-	}
-	slices.Sort(ids)
-	for ids = slices.Compact(ids); len(ids) > 0; {
-		n := min(len(ids), manyMax)
-		if err := pg.faultSome(ids[:n], hold); err != nil {
-			return err
-		}
-		ids = ids[n:]
-	}
-	return nil
-}
-
-func (pg *Pager) faultSome(ids []uint32, hold bool) error {
-	m := &pg.many
-	m.batch = m.batch[:0]
-	again := false
-	single := uint32(0)
-	pg.mu.RLock()
-	for _, id := range ids {
-		if !pg.Missing(id) {
-			if hold {
-				pg.Hold(id)
-			}
-			continue
-		}
-		e := *pg.entry(id)
-		if !pg.disks.Hold(e.Addr) {
-			single = id
-			break
-		}
-		i := len(m.batch)
-		m.ids[i], m.entries[i] = id, e
-		r := &m.reads[i]
-		r.P = m.buf[i*format.PageSize : (i+1)*format.PageSize]
-		pg.disks.Plan(r, e.Addr)
-		m.batch = append(m.batch, r)
-	}
-	pg.mu.RUnlock()
-	if single != 0 {
-		pg.releaseMany()
-		return pg.Fault(single, hold) // which reports what is wrong with it
-	}
-	pg.awaited.begin(m.batch)
-	pg.disks.ReadBatch(m.batch)
-	pg.awaited.end()
-	pg.releaseMany()
-	pg.nReads.Add(int64(len(m.batch)))
-	pg.mu.Lock()
-	for i, r := range m.batch {
-		id := m.ids[i]
-		if pg.Missing(id) {
-			// CHECKED: no page is used before its checksum agrees with the directory. A page that is damaged, or has
-			// moved meanwhile, is left to Fault.
-			if e := &m.entries[i]; pg.entry(id).Addr != e.Addr || r.Err != nil || format.Checksum(r.P) != e.Sum {
-				again = true
-				continue
-			}
-			pg.Install(id, r.P)
-		}
-		if hold {
-			pg.Hold(id)
-		}
-	}
-	pg.mu.Unlock()
-	for i := 0; again && i < len(m.batch); i++ {
-		if err := pg.Fault(m.ids[i], hold); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (pg *Pager) releaseMany() {
-	for i := range pg.many.batch {
-		pg.disks.Release(pg.many.entries[i].Addr)
 	}
 }

@@ -75,14 +75,18 @@ type Pager struct {
 
 	buffers   chan []byte // for Fault
 	bufferMem []byte
-	many      many
+	many      *many      // for FaultAll; nil until its first call
+	fetchers  chan *many // for Fetch; each is nil until its first use
 	awaited   awaited
 }
 
 // New makes a pager without pages. mu is the lock that guards it, bytes the RAM for its frames. The caller
 // closes it.
 func New(mu *sync.RWMutex, disks Disks, bytes int64) *Pager {
-	pg := &Pager{mu: mu, disks: disks, buffers: make(chan []byte, 32)}
+	pg := &Pager{mu: mu, disks: disks, buffers: make(chan []byte, faultsMax), fetchers: make(chan *many, fetchersMax)}
+	for range fetchersMax {
+		pg.fetchers <- nil
+	}
 	pg.awaited.single = []*device.Read{&pg.awaited.page}
 	pg.SetBytes(bytes)
 	pg.bufferMem = device.AlignedBuffer(cap(pg.buffers) * format.PageSize)
@@ -114,7 +118,10 @@ func (pg *Pager) Reset() {
 func (pg *Pager) Close() {
 	pg.frames.free()
 	device.FreeAligned(pg.bufferMem)
-	device.FreeAligned(pg.many.buf)
+	pg.many.free()
+	for range len(pg.fetchers) {
+		(<-pg.fetchers).free()
+	}
 }
 
 func (pg *Pager) grow(n uint32) {
@@ -258,9 +265,13 @@ func (pg *Pager) Drop(id uint32) {
 
 // Install puts the content of a page into a frame.
 func (pg *Pager) Install(id uint32, content []byte) {
+	pg.install(id, content, summaryOf(pg.page(id).kind, content))
+}
+
+func (pg *Pager) install(id uint32, content []byte, s summary) {
 	f := pg.alloc()
 	copy(pg.mem(f), content)
-	pg.admit(id, f, summaryOf(pg.page(id).kind, content))
+	pg.admit(id, f, s)
 }
 
 // summary is what a pager keeps beside the content of a page.

@@ -1,0 +1,136 @@
+package lsfs
+
+import (
+	"bytes"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twinsan/twinsan/dedup"
+	"github.com/twinsan/twinsan/lsfs/device"
+	"github.com/twinsan/twinsan/lsfs/format"
+	"github.com/twinsan/twinsan/vol"
+)
+
+// readTime is how long a read of slowReads takes, however many are under way.
+const readTime = time.Millisecond
+
+type slowReads struct{ device.Device }
+
+func (d slowReads) ReadAt(p []byte, off int64) error {
+	time.Sleep(readTime)
+	return d.Device.ReadAt(p, off)
+}
+
+// spread is the number of blocks that the tests of a scattered volume use.
+const spread = nearMost
+
+// scattered is a volume as random writes leave it: each of its first blocks has its identity on another page. They
+// are stored in one sealed segment.
+type scattered struct {
+	*testing.T
+	s       *Store
+	v       *Volume
+	c       *client
+	seq     vol.Seq
+	content []byte // of the first blocks
+	blocks  []suspect
+}
+
+func newScattered(t *testing.T) *scattered {
+	r := newRig(t, 1, 64<<20)
+	r.cfg.ScrubInterval = -1
+	r.cfg.OpenDevice = func(path string) (device.Device, error) {
+		d, err := r.open(path)
+		return slowReads{d}, err
+	}
+	s := r.start()
+	x := &scattered{T: t, s: s, v: mustCreate(t, s, 1, spread*format.EntriesPerPage), c: newClient(t, s)}
+	for i := range spread * format.EntriesPerPage {
+		x.write(i%format.EntriesPerPage*spread+i/format.EntriesPerPage, small(uint64(1+i)))
+	}
+	// With a free slot on each page, an overwrite stays on the page of the old identity.
+	x.write(spread, make([]byte, spread*dedup.BlockSize))
+	x.must(core{s}.turnTheLog())
+	x.overwrite()
+	x.must(core{s}.turnTheLog())
+	pages := map[uint64]bool{}
+	for b := range vol.BlockNo(spread) {
+		l, err := x.v.locate(b, nil)
+		x.must(err)
+		x.blocks, pages[l.bid.slot()/format.EntriesPerPage] = append(x.blocks, l), true
+	}
+	if len(pages) < spread-2 {
+		t.Fatalf("the identities are on %d pages", len(pages))
+	}
+	return x
+}
+
+func (x *scattered) must(err error) {
+	x.Helper()
+	if err != nil {
+		x.Fatal(err)
+	}
+}
+
+func (x *scattered) write(at int, data []byte) {
+	x.seq++
+	x.c.must(x.c.write(1, x.seq, vol.BlockNo(at), data))
+}
+
+func (x *scattered) overwrite() {
+	x.content = nil
+	for b := range uint64(spread) {
+		x.content = append(x.content, small(uint64(x.seq)*spread+b)...)
+	}
+	x.write(0, x.content)
+}
+
+func (x *scattered) read() {
+	got := make([]byte, len(x.content))
+	if x.must(x.v.Read(x.Context(), 0, got)); !bytes.Equal(got, x.content) {
+		x.Fatal("other content")
+	}
+}
+
+func (x *scattered) clean() {
+	segment := x.blocks[0].e.Addr.Segment()
+	if x.s.rooms().cleaner.empty(segment, toClean); (core{x.s}).liveBytes(segment) != 0 {
+		x.Fatal("blocks have stayed")
+	}
+}
+
+// move stores the blocks anew, uncompressed.
+func (x *scattered) move() {
+	var moves []move
+	for i, l := range x.blocks {
+		data := x.content[i*dedup.BlockSize:][:dedup.BlockSize]
+		moves = append(moves, move{bid: l.bid, old: l.e.Addr, sum: dedup.Sum(data), enc: dedup.Raw, data: data})
+	}
+	x.must(core{x.s}.moveBlocks(moves))
+}
+
+// TestPagesAreReadTogether: work on many blocks waits for one read for each level of the trees, and not for one for
+// each block. The time is simulated.
+func TestPagesAreReadTogether(t *testing.T) {
+	for name, work := range map[string]func(*scattered){
+		"read": (*scattered).read, "write": (*scattered).overwrite, "clean": (*scattered).clean, "move": (*scattered).move,
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				x := newScattered(t)
+				defer mustClose(t, x.s)
+				x.must(x.s.checkpoint())
+				evict(x.s)
+				began, reads := time.Now(), x.s.pg.Reads()
+				work(x)
+				waits, reads := int64(time.Since(began)/readTime), x.s.pg.Reads()-reads
+				if reads < spread-2 || waits > 6 {
+					t.Errorf("%d pages were read, in the time of %d reads", reads, waits)
+				}
+				x.read()
+				mustCheck(t, x.s)
+			})
+		})
+	}
+}
