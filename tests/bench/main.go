@@ -17,6 +17,7 @@
 //	go run ./tests/bench -rows absence      how soon a node that was away is in sync again
 //	go run ./tests/bench -rows policy       the policies of volumes beside each other
 //	go run ./tests/bench -rows sizes        random writes over 1 to 64 GiB, and starts after them
+//	go run ./tests/bench -rows aged         pools after long use, with little RAM for metadata and enough
 //	go run ./tests/bench -rows parts        what disk and loopback take by themselves
 //	go run ./tests/bench -rows trace        commits, sleeps and system calls of writes (root, perf)
 //	go run ./tests/bench -bare              writes beside a target that only mirrors
@@ -138,7 +139,8 @@ func (b *bench) run(ctx context.Context) (err error) {
 	m := describeMachine(b.dir)
 	m.Device = b.device
 	defer func() { err = errors.Join(err, b.tearDown()) }()
-	if !slices.Contains([]string{linkRows, partRows, sizeRows}, b.rows) { // these have a cluster of their own, or none
+	// Some tables have clusters of their own, or none.
+	if !slices.Contains([]string{linkRows, partRows, sizeRows, agedRows}, b.rows) {
 		if err := b.setUp(ctx, m); err != nil {
 			return err
 		}
@@ -193,6 +195,7 @@ func (b *bench) tables() []table {
 		{b.rows == traceRows, b.traceTable},
 		{b.rows == absenceRows, b.absenceTable},
 		{b.rows == sizeRows, b.sizeTable},
+		{b.rows == agedRows, b.agedTable},
 	}
 }
 

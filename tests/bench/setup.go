@@ -1,14 +1,18 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
+	"github.com/twinsan/twinsan/server/config"
 	"github.com/twinsan/twinsan/tests/lab"
+	"github.com/twinsan/twinsan/vol"
 )
 
 const volumeName = "bench"
@@ -180,4 +184,53 @@ func (b *bench) tearDown() error {
 		failed = append(failed, os.Remove(path))
 	}
 	return errors.Join(failed...)
+}
+
+// startWith is startCluster with so much RAM for metadata in place of the little RAM of a demo. garbage is
+// garbage-percent; 0: the usual value. The caller cleans the cluster.
+func (b *bench) startWith(ctx context.Context, o lab.Options, deviceBytes int64, ram vol.Size,
+	garbage int) (*lab.Cluster, error) {
+	c, err := b.startCluster(ctx, o, deviceBytes)
+	if err != nil {
+		return nil, err
+	}
+	for _, n := range c.Nodes {
+		if err = restartWith(ctx, c, n, ram, garbage); err != nil {
+			return nil, errors.Join(err, c.Clean())
+		}
+	}
+	return c, nil
+}
+
+func restartWith(ctx context.Context, c *lab.Cluster, n lab.FileNode, ram vol.Size, garbage int) error {
+	path := filepath.Join(n.Dir, "twinsan.toml")
+	file, err := config.Load(path)
+	if err != nil {
+		return err
+	}
+	file.Store.MetadataRAM, file.Store.Metadata, file.Store.Index = ram, 0, 0
+	file.Store.GarbagePercent = cmp.Or(garbage, file.Store.GarbagePercent)
+	text, err := file.TOML()
+	if err != nil {
+		return err
+	}
+	if err := os.WriteFile(path, text, 0o600); err != nil {
+		return err
+	}
+	for _, verb := range []string{"stop", "start"} {
+		if _, err := c.Demo(ctx, verb, n.Name); err != nil {
+			return err
+		}
+	}
+	return c.WaitHealthy(ctx, time.Minute)
+}
+
+// loadOwner runs the load generator on the first bytes of a cluster's volume, through its owner.
+func (b *bench) loadOwner(ctx context.Context, c *lab.Cluster, bytes int64, args ...string) (*lab.Result, error) {
+	v, err := c.Volume(ctx, volumeName)
+	if err != nil {
+		return nil, err
+	}
+	return lab.RunLoad(ctx, b.iscsiload, append(args, "--size", fmt.Sprint(bytes), "--pid", nodePIDs(c),
+		c.URL(v.Owner, v.LUN))...)
 }

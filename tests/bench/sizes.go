@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -38,7 +37,9 @@ func (b *bench) sizeTable(ctx context.Context) (_ string, err error) {
 		file.Store.Devices, file.Store.DeviceSize = []string{""}, vol.Size(2*b.largeGiB)<<30
 		b.metadataRAM = (&doctor.Machine{Config: file}).MetadataRAM()
 	}
-	c, err := b.startLarge(ctx)
+	c, err := b.startWith(ctx, lab.Options{Binary: b.binary, Dir: filepath.Join(b.dir, sizeRows),
+		Volumes: []string{fmt.Sprintf("%s:%dG", volumeName, b.largeGiB)}}, max(b.largeGiB*3/8, 8)<<30, b.metadataRAM,
+		sizeGarbage)
 	if err != nil {
 		return "", err
 	}
@@ -84,12 +85,7 @@ func (b *bench) sizeTable(ctx context.Context) (_ string, err error) {
 
 // writeLarge writes to the first gib GiB of the large volume, through its owner.
 func (b *bench) writeLarge(ctx context.Context, c *lab.Cluster, gib int64, args ...string) (*lab.Result, error) {
-	v, err := c.Volume(ctx, volumeName)
-	if err != nil {
-		return nil, err
-	}
-	return lab.RunLoad(ctx, b.iscsiload, append(args, "--compress", sizeZeros, "--size", fmt.Sprint(gib<<30),
-		"--pid", nodePIDs(c), c.URL(v.Owner, v.LUN))...)
+	return b.loadOwner(ctx, c, gib<<30, append(args, "--compress", sizeZeros)...)
 }
 
 func (b *bench) overwriteLarge(ctx context.Context, c *lab.Cluster, gib int64,
@@ -125,44 +121,4 @@ func (b *bench) startsAfterKills(ctx context.Context, c *lab.Cluster, gib int64)
 	}
 	slices.Sort(took)
 	return took, nil
-}
-
-// startLarge brings up a cluster with one large volume, and with -metadata-ram in place of the little RAM of a demo.
-// The caller cleans it.
-func (b *bench) startLarge(ctx context.Context) (*lab.Cluster, error) {
-	c, err := b.startCluster(ctx, lab.Options{Binary: b.binary, Dir: filepath.Join(b.dir, sizeRows),
-		Volumes: []string{fmt.Sprintf("%s:%dG", volumeName, b.largeGiB)}}, max(b.largeGiB*3/8, 8)<<30)
-	if err != nil {
-		return nil, err
-	}
-	for _, n := range c.Nodes {
-		if err = restartWith(ctx, c, n, b.metadataRAM); err != nil {
-			return nil, errors.Join(err, c.Clean())
-		}
-	}
-	return c, nil
-}
-
-// restartWith starts a node again, with so much RAM for metadata.
-func restartWith(ctx context.Context, c *lab.Cluster, n lab.FileNode, ram vol.Size) error {
-	path := filepath.Join(n.Dir, "twinsan.toml")
-	file, err := config.Load(path)
-	if err != nil {
-		return err
-	}
-	file.Store.MetadataRAM, file.Store.Metadata, file.Store.Index = ram, 0, 0
-	file.Store.GarbagePercent = sizeGarbage
-	text, err := file.TOML()
-	if err != nil {
-		return err
-	}
-	if err := os.WriteFile(path, text, 0o600); err != nil {
-		return err
-	}
-	for _, verb := range []string{"stop", "start"} {
-		if _, err := c.Demo(ctx, verb, n.Name); err != nil {
-			return err
-		}
-	}
-	return c.WaitHealthy(ctx, time.Minute)
 }
