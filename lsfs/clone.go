@@ -188,9 +188,10 @@ func (s *state) clonePiece(c *clone, a, b uint64) {
 	words := s.words[:b-a]
 	s.readWords(c.src.mapTree, c.at(a), words)
 	// REFS: increments come before decrements.
+	entries := neighbours{s: s}
 	for i, w := range words {
 		if w != 0 {
-			words[i] = uint64(s.addRef(BID(w)))
+			words[i] = uint64(entries.addRef(BID(w)))
 		}
 	}
 	s.unshare(c.v, a, b, true)

@@ -108,26 +108,12 @@ func (c core) entry(b BID, e *format.Entry, f func()) (alive bool, err error) {
 	}
 }
 
-// fetchRounds is how often fetchEntries reads: an inner page may be missing, and then the leaf below it.
-const fetchRounds = 2
-
 // fetchEntries reads the pages with the entries of these identities side by side. It only saves time.
 func (c core) fetchEntries(list []BID) {
-	var missing []uint32
-	for range fetchRounds {
-		c.mu.RLock()
-		for _, b := range list {
-			if _, _, page := c.entryOf(b); page != 0 {
-				missing = append(missing, page)
-			}
-		}
-		c.mu.RUnlock()
-		if len(missing) == 0 {
-			return
-		}
-		c.pg.Fetch(missing)
-		missing = missing[:0]
-	}
+	c.fetchPages(len(list), func(i int) (missing uint32) {
+		_, _, missing = c.entryOf(list[i])
+		return missing
+	})
 }
 
 // entriesEnd is the slot behind the last one in use.

@@ -22,6 +22,9 @@ func (s *state) prefetch(ops []*Op) {
 			if s.pg.Held()+2*len(s.ways.words) > s.pg.Frames()/4 {
 				break // the batch ends soon (BOUNDED)
 			}
+			if s.needs.Full() {
+				break // the next round goes on
+			}
 			v := s.volumes[op.Volume]
 			if op.err != nil || v == nil || op.Kind != OpWrite && op.Kind != OpCopy ||
 				!v.holds(uint64(op.Start), uint64(op.Count)) {
@@ -44,6 +47,25 @@ func (s *state) prefetch(ops []*Op) {
 		if len(s.needs.Missing) == 0 || s.pg.FaultAll(s.needs.Missing, true) != nil {
 			return // staging meets the error again
 		}
+	}
+}
+
+// fetchPages is prefetch for goroutines without the committing role, and holds nothing. It reads the pages of n walks,
+// level by level. walk runs under the read lock, and returns the first page that walk i lacks; 0: none.
+func (s *state) fetchPages(n int, walk func(i int) (missing uint32)) {
+	var missing []uint32
+	for range prefetchRounds {
+		s.mu.RLock()
+		for i := range n {
+			if page := walk(i); page != 0 {
+				missing = append(missing, page)
+			}
+		}
+		s.mu.RUnlock()
+		if len(missing) == 0 || !s.pg.Fetch(missing) {
+			return
+		}
+		missing = missing[:0]
 	}
 }
 

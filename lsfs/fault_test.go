@@ -100,6 +100,18 @@ func (x *scattered) clean() {
 	}
 }
 
+// ask asks for the blocks one by one, as a resync does.
+func (x *scattered) ask() {
+	var blocks []vol.BlockNo
+	for b := range vol.BlockNo(spread) {
+		blocks = append(blocks, b)
+	}
+	x.v.Expect(blocks)
+	for _, b := range blocks {
+		x.must(x.v.Fingerprints(x.Context(), b, make([]dedup.Fingerprint, 1)))
+	}
+}
+
 // move stores the blocks anew, uncompressed.
 func (x *scattered) move() {
 	var moves []move
@@ -114,7 +126,8 @@ func (x *scattered) move() {
 // each block. The time is simulated.
 func TestPagesAreReadTogether(t *testing.T) {
 	for name, work := range map[string]func(*scattered){
-		"read": (*scattered).read, "write": (*scattered).overwrite, "clean": (*scattered).clean, "move": (*scattered).move,
+		"read": (*scattered).read, "write": (*scattered).overwrite, "ask": (*scattered).ask,
+		"clean": (*scattered).clean, "move": (*scattered).move,
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

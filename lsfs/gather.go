@@ -13,7 +13,7 @@ import (
 //
 // Fast flushes do not pay for this: the first operations are committed before the others have arrived. Writing the next
 // commit while one is flushed was tried instead. It cost a fifth more processor time, and it made slow disks slower,
-// because each flush then served a third.
+// because each flush then served a third. Commits of megabytes gained nothing by it either.
 //
 //	fast  -- flushes take slowFlush -->  slow: a commit waits for as many operations as were under way
 //	fast  <-- they take fastFlush ----

@@ -14,23 +14,51 @@ const refsKept = 1 << 30
 // missing must be read first. The caller holds Store.mu.
 func (s *state) entryOf(b BID) (entry []byte, leaf, missing uint32) {
 	entry, leaf, missing = s.slotEntry(b.slot())
+	return ofGeneration(entry, b), leaf, missing
+}
+
+// ofGeneration returns the entry of a slot if it is that of identity b, else nil.
+func ofGeneration(entry []byte, b BID) []byte {
 	if entry != nil && format.EntryGeneration(entry) != b.generation() {
-		return nil, leaf, 0
+		return nil
 	}
-	return entry, leaf, missing
+	return entry
 }
 
 // slotEntry is entryOf for the identity that has the slot now, whatever its generation.
 func (s *state) slotEntry(slot uint64) (entry []byte, leaf, missing uint32) {
 	data, leaf, missing, _ := s.pg.Lookup(s.identities, pages.EntryShift, slot)
-	if data == nil {
-		return nil, 0, missing
+	return liveEntry(data, slot), leaf, missing
+}
+
+// liveEntry returns the entry of a slot from its page. It is nil if the slot is dead, or the page is nil.
+func liveEntry(page []byte, slot uint64) []byte {
+	if page == nil {
+		return nil
 	}
-	e := format.EntryAt(data, int(slot%format.EntriesPerPage))
-	if format.EntryAddr(e) == 0 {
-		return nil, leaf, 0
+	if e := format.EntryAt(page, int(slot%format.EntriesPerPage)); format.EntryAddr(e) != 0 {
+		return e
 	}
-	return e, leaf, 0
+	return nil
+}
+
+// neighbours finds the entries of identities one after the other. The blocks of a map leaf mostly have theirs side by
+// side, so it walks the tree only when the page changes. It is valid for one hold of Store.mu, and until an identity is
+// born or killed.
+type neighbours struct {
+	s             *state
+	end           uint64 // slot behind the last page; 0: there is none yet
+	page          []byte
+	leaf, missing uint32
+}
+
+// entryOf is state.entryOf.
+func (n *neighbours) entryOf(b BID) (entry []byte, leaf, missing uint32) {
+	if end := pages.NextSpan(b.slot(), pages.EntryShift); end != n.end {
+		n.end = end
+		n.page, n.leaf, n.missing, _ = n.s.pg.Lookup(n.s.identities, pages.EntryShift, b.slot())
+	}
+	return ofGeneration(liveEntry(n.page, b.slot()), b), n.leaf, n.missing
 }
 
 // candidate returns the identity to which an entry of the fingerprint index leads. It returns none if the identity has
@@ -117,8 +145,9 @@ func (s *state) ref(b BID, e *format.BlockEntry) {
 // addRef adds a reference to an identity that a map names, and which is therefore alive. It returns the identity that
 // the copied map entry must name: b, or unknownBlock if b's page is unreadable, because no reference can be counted
 // there.
-func (s *state) addRef(b BID) BID {
-	at, leaf, missing := s.entryOf(b)
+func (n *neighbours) addRef(b BID) BID {
+	s := n.s
+	at, leaf, missing := n.entryOf(b)
 	switch {
 	case missing != 0 && s.gaps.has(missing):
 		return unknownBlock

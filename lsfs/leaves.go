@@ -56,10 +56,10 @@ func (s *state) copyLeaf(v *Volume, i uint64, leaf uint32) {
 		return
 	}
 	own := s.pg.CopyPage(leaf, 0)
-	data := s.pg.Data(own)
+	data, entries := s.pg.Data(own), neighbours{s: s}
 	for k := range format.WordsPerPage {
 		if w := format.Word(data, k); w != 0 {
-			b := s.addRef(BID(w))
+			b := entries.addRef(BID(w))
 			if format.PutWord(data, k, uint64(b)); b == unknownBlock {
 				v.forgot()
 			}
@@ -172,17 +172,18 @@ func (s *state) sharedEdges(v *Volume, start, end uint64) (n int64) {
 // roomForRefs returns an error if an identity that resident leaves of [start, end) name has limit references or more.
 // The caller has Store.mu.
 func (s *state) roomForRefs(v *Volume, start, end uint64, limit uint32) error {
-	for i := start; i < end; i++ {
+	entries := neighbours{s: s}
+	for i := start; i < end; {
 		data, _, _, span := s.pg.Lookup(v.mapTree, pages.WordShift, i)
-		if data == nil {
-			i = pages.NextSpan(i, max(span, pages.WordShift)) - 1
-			continue
-		}
-		if w := format.Word(data, int(i)&(format.WordsPerPage-1)); w != 0 {
-			if e, _, _ := s.entryOf(BID(w)); e != nil && limit <= format.EntryRefs(e) {
-				return fmt.Errorf("volume %d block %d: identity %d: %w", v.id, i, w, ErrReferences)
+		next := min(end, pages.NextSpan(i, max(span, pages.WordShift)))
+		for ; data != nil && i < next; i++ {
+			if w := format.Word(data, int(i)&(format.WordsPerPage-1)); w != 0 {
+				if e, _, _ := entries.entryOf(BID(w)); e != nil && limit <= format.EntryRefs(e) {
+					return fmt.Errorf("volume %d block %d: identity %d: %w", v.id, i, w, ErrReferences)
+				}
 			}
 		}
+		i = next
 	}
 	return nil
 }

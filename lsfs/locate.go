@@ -20,6 +20,15 @@ func (v *Volume) identity(no vol.BlockNo) (b BID, entry []byte, missing uint32) 
 	return b, entry, missing
 }
 
+// Expect reads the metadata of blocks side by side, for a caller that is about to ask for them one by one. It only
+// saves time.
+func (v *Volume) Expect(blocks []vol.BlockNo) {
+	v.s.fetchPages(len(blocks), func(i int) (missing uint32) {
+		_, _, missing = v.identity(blocks[i])
+		return missing
+	})
+}
+
 // locate is identity for callers without the lock, and reads the pages that it needs. It calls f, unless that is nil,
 // under the lock.
 func (v *Volume) locate(no vol.BlockNo, f func(b BID, e *format.Entry)) (l suspect, err error) {

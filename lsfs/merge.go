@@ -63,7 +63,7 @@ func (s *state) applyMerge(r format.Record) error {
 			return fmt.Errorf("merge of identity %d into %d at block %d of volume %d: %w", m.From, m.To, m.Block,
 				volume, format.ErrInvalid)
 		}
-		s.addRef(BID(m.To))
+		(&neighbours{s: s}).addRef(BID(m.To))
 		format.PutWord(s.pg.Touch(leaf), slot, m.To)
 		s.unref(BID(m.From))
 	}

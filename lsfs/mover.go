@@ -34,10 +34,10 @@ type mover struct {
 	moves  []move                  // staged, with addresses relative to the write
 	filled int                     // bytes of payload staged
 	placed []move                  // written, not logged yet
-	ahead  lookahead
-	found  format.Entry  // scratch
-	torn   *CorruptError // a damaged commit of the segment; nil: none
-	unread time.Time     // when the first of the unread segments failed; zero: there are none
+	ahead  lookahead               // identities of the segment's blocks
+	found  format.Entry            // scratch
+	torn   *CorruptError           // a damaged commit of the segment; nil: none
+	unread time.Time               // when the first of the unread segments failed; zero: there are none
 
 	squeeze bool // the segment's blocks are recompressed
 	packing recompressor

@@ -246,7 +246,7 @@ func (c *mover) look(n uint32) {
 	c.blocks(n, func(b BID, _ uint16, _ dedup.Encoding) { a.list = append(a.list, b) })
 }
 
-// entry reads the entry of the segment's next block. If that takes a read, it reads for the following blocks too.
+// entry reads the entry of the segment's next block, and from time to time the pages for the following blocks.
 func (c *mover) entry(b BID, e *format.Entry) (alive bool, err error) {
 	a := &c.ahead
 	for a.next < len(a.list) && a.list[a.next] != b {

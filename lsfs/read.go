@@ -228,7 +228,9 @@ func (v *Volume) tryResolve(rc *readContext, first uint64, count int, index []ui
 		at, _, missing := s.entryOf(bid)
 		if missing != 0 {
 			rc.lacks(missing)
-			continue
+		}
+		if len(rc.missing) > 0 {
+			continue // the next attempt locates the blocks, so that the first damaged one is reported first
 		}
 		if at == nil {
 			return s.damages.report(&CorruptError{What: "map", Device: noDevice, BID: bid, Volume: v.id,

@@ -97,7 +97,8 @@ func (n *Node) forward(v *Volume, l *link.Link, epoch vol.Epoch, r *Request) {
 	metaLen := len(out) - at - wire.HeaderLen
 	out = append(out, data...)
 	id := n.forwards.add(forwarded{v, r, l, n.now().After(n.timing.Drop)})
-	out = wire.End(out, at, wire.Header{Type: wire.Forward, Volume: uint64(v.id), Epoch: uint64(epoch), Seq: id}, metaLen)
+	h := wire.Header{Type: wire.Forward, Volume: uint64(v.id), Epoch: uint64(epoch), Seq: id}
+	out = wire.End(out, at, h, metaLen)
 	gone := abandoned != nil && abandoned.Load() // perhaps just before it was added to the table
 	if gone {
 		out = out[:at]

@@ -169,6 +169,7 @@ func (s *resync) sendParcel(p *parcel) error {
 	s.v.node.throttle.charge(chunkCost)
 	p.room = chunkRooms.Get().(*chunkRoom)
 	p.sc.Fingerprints = p.room.fps[:len(p.blocks)]
+	p.c.Expect(p.blocks)
 	for i := 0; i < len(p.blocks); {
 		j := i + 1
 		for j < len(p.blocks) && p.blocks[j] == p.blocks[j-1]+1 {

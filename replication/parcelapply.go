@@ -59,6 +59,7 @@ func (f *filling) comparePlaces(ctx context.Context, c Copy, meta []byte) (need 
 	if err != nil {
 		return nil, false, err
 	}
+	c.Expect(at)
 	have, err := fingerprintsAt(ctx, c, at, &[wire.ChunkBlocks]*dedup.Block{})
 	if err != nil {
 		return nil, false, err

@@ -72,6 +72,8 @@ type Copy interface {
 	// ByPlace sorts blocks by where they are stored, as far as it knows without I/O: blocks that follow each other
 	// then are read together.
 	ByPlace(blocks []vol.BlockNo)
+	// Expect reads the metadata of blocks that will be asked for one by one. It only saves time.
+	Expect(blocks []vol.BlockNo)
 	// Fingerprints reads fingerprints, the zero value for holes.
 	Fingerprints(ctx context.Context, start vol.BlockNo, dst []dedup.Fingerprint) error
 	// Extents lists the mapped and unmapped runs of [start, end) in dst, up to its capacity, but at

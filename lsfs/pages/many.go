@@ -57,19 +57,21 @@ func (pg *Pager) FaultAll(ids []uint32, hold bool) error {
 	return nil
 }
 
-// Fetch reads pages that will be needed in a moment, and holds none of them. It only saves time: a page that cannot be
-// read stays missing, and Fault tells why. Any goroutine may call it. It sorts and compacts ids, and takes the lock
-// itself.
-func (pg *Pager) Fetch(ids []uint32) {
+// Fetch reads pages that will be needed in a moment, and says whether it got all of them. It only saves time: it holds
+// no page, and one that it cannot read stays missing until Fault tells why. Any goroutine may call it. It sorts and
+// compacts ids, and takes the lock itself.
+func (pg *Pager) Fetch(ids []uint32) (all bool) {
 	m := <-pg.fetchers
 	if m == nil {
 		m = newMany()
 	}
 	defer func() { pg.fetchers <- m }()
+	all = true
 	slices.Sort(ids)
 	for some := range slices.Chunk(slices.Compact(ids), manyMax) {
-		pg.readMany(m, some, false)
+		all = pg.readMany(m, some, false) && all
 	}
+	return all
 }
 
 // readMany reads up to manyMax pages at once, and says whether it got all of them. It leaves to Fault the pages that

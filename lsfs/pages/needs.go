@@ -20,11 +20,14 @@ func (pg *Pager) Needs() Needs { return Needs{pg: pg, Missing: make([]uint32, 0,
 func (n *Needs) Reset() { n.Missing = n.Missing[:0] }
 
 // Complete says whether no page was missing since the list had so many pages.
-func (n *Needs) Complete(pages int) bool { return len(n.Missing) == pages && pages < cap(n.Missing) }
+func (n *Needs) Complete(pages int) bool { return len(n.Missing) == pages && !n.Full() }
+
+// Full says whether the list takes no more pages.
+func (n *Needs) Full() bool { return len(n.Missing) == cap(n.Missing) }
 
 // Add collects a page.
 func (n *Needs) Add(id uint32) {
-	if len(n.Missing) < cap(n.Missing) {
+	if !n.Full() {
 		n.Missing = append(n.Missing, id)
 	}
 }

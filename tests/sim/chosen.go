@@ -26,6 +26,9 @@ func (c *localCopy) ReadChosen(_ context.Context, start vol.BlockNo, index []uin
 	})
 }
 
+// Expect does nothing: all metadata is in memory.
+func (c *localCopy) Expect([]vol.BlockNo) {}
+
 // ByPlace puts blocks into any order: nothing may depend on it.
 func (c *localCopy) ByPlace(blocks []vol.BlockNo) {
 	for i := range blocks {
