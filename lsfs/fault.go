@@ -53,6 +53,9 @@ func (s *state) prefetch(ops []*Op) {
 // fetchPages is prefetch for goroutines without the committing role, and holds nothing. It reads the pages of n walks,
 // level by level. walk runs under the read lock, and returns the first page that walk i lacks; 0: none.
 func (s *state) fetchPages(n int, walk func(i int) (missing uint32)) {
+	if s.pg.ResidentPages() == s.pg.Pages() {
+		return // the caller's own walks would only be made twice
+	}
 	var missing []uint32
 	for range prefetchRounds {
 		s.mu.RLock()
