@@ -79,7 +79,7 @@ func (b *batch) bring(data []byte) []byte {
 	return append(b.buf[at:at], data...)
 }
 
-// add adds a new block, the one that was brought last.
+// add records a new block. bring must have been called for it last.
 func (b *batch) add(f fresh) {
 	b.slots.put(f.bid.slot(), len(b.fresh))
 	b.fresh = append(b.fresh, f)

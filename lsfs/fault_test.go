@@ -2,6 +2,7 @@ package lsfs
 
 import (
 	"bytes"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,16 +12,6 @@ import (
 	"github.com/twinsan/twinsan/lsfs/format"
 	"github.com/twinsan/twinsan/vol"
 )
-
-// readTime is how long a read of slowReads takes, however many are under way.
-const readTime = time.Millisecond
-
-type slowReads struct{ device.Device }
-
-func (d slowReads) ReadAt(p []byte, off int64) error {
-	time.Sleep(readTime)
-	return d.Device.ReadAt(p, off)
-}
 
 // spread is the number of blocks that the tests of a scattered volume use.
 const spread = nearMost
@@ -40,9 +31,11 @@ type scattered struct {
 func newScattered(t *testing.T) *scattered {
 	r := newRig(t, 1, 64<<20)
 	r.cfg.ScrubInterval = -1
+	slow := new(atomic.Bool)
+	slow.Store(true)
 	r.cfg.OpenDevice = func(path string) (device.Device, error) {
 		d, err := r.open(path)
-		return slowReads{d}, err
+		return remote{d, slow}, err
 	}
 	s := r.start()
 	x := &scattered{T: t, s: s, v: mustCreate(t, s, 1, spread*format.EntriesPerPage), c: newClient(t, s)}
@@ -137,7 +130,7 @@ func TestPagesAreReadTogether(t *testing.T) {
 				evict(x.s)
 				began, reads := time.Now(), x.s.pg.Reads()
 				work(x)
-				waits, reads := int64(time.Since(began)/readTime), x.s.pg.Reads()-reads
+				waits, reads := int64(time.Since(began)/remoteTime), x.s.pg.Reads()-reads
 				if reads < spread-2 || waits > 6 {
 					t.Errorf("%d pages were read, in the time of %d reads", reads, waits)
 				}

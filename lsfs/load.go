@@ -279,7 +279,7 @@ func (s *loader) loadDirPages(dirs []format.Extent) error {
 			first, batch = append(first, j), append(batch, &reads[i])
 			j += n
 		}
-		_ = s.reads.ReadBatch(batch) // each read has its own error
+		_ = s.disk.readPool.ReadBatch(batch) // each read has its own error
 		for i, r := range batch {
 			for k := 0; k*format.PageSize < len(r.P); k++ {
 				if err := s.loadDirPage(first[i]+k, dirs[first[i]+k], r.P[k*format.PageSize:(k+1)*format.PageSize],

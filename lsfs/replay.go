@@ -15,7 +15,6 @@ import (
 type loader struct {
 	*state
 	disk      *pageReader
-	reads     *device.ReadPool
 	log       *logWriter
 	ckpt      *checkpointer
 	pool      *format.Superblock // the newest; after a fallback, the one before
@@ -40,7 +39,7 @@ type loader struct {
 func (s *loader) replay(pos format.Position, progress uint64) (format.Position, error) {
 	r := &logReader{disk: s.disk, buf: device.AlignedBuffer(int(s.commitMax) + readAhead)}
 	defer device.FreeAligned(r.buf)
-	r.early.segs, r.early.reads = s.segs, s.reads
+	r.early.segs, r.early.reads = s.segs, s.disk.readPool
 	defer r.early.close()
 	w := &window{most: s.portions.commits}
 	t := &trail{segs: s.segs, r: r, pos: pos}

@@ -175,7 +175,7 @@ func (s *Store) assemble(c *Config, present []*disks.Disk, sb *format.Superblock
 	s.ahead.max = uint64(min(max(c.ReadAhead, 0), s.l1.Stats().Capacity/40) / dedup.BlockSize)
 	s.ahead.jobs = make(chan aheadJob, aheadJobs)
 	s.segs.Stray() // an earlier process may have left some
-	s.loading = loader{state: &s.state, disk: &s.pageReader, reads: s.reads, log: &s.log, ckpt: ck,
+	s.loading = loader{state: &s.state, disk: &s.pageReader, log: &s.log, ckpt: ck,
 		pool: s.supers.Last(), news: s.news, stats: &s.stats, commitMax: s.commitMax, version: c.RootVersion}
 	return reserved, nil
 }

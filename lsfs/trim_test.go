@@ -11,6 +11,9 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
+// remoteTime is how long each read or flush of a slow remote takes, however many are under way.
+const remoteTime = 100 * time.Microsecond
+
 // remote is a device whose reads and flushes take time as soon as slow is set.
 type remote struct {
 	device.Device
@@ -29,7 +32,7 @@ func (d remote) Flush() error {
 
 func (d remote) wait() {
 	if d.slow.Load() {
-		time.Sleep(100 * time.Microsecond)
+		time.Sleep(remoteTime)
 	}
 }
 

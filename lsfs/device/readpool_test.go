@@ -239,7 +239,7 @@ func TestReadPoolDoesNotAllocate(t *testing.T) {
 	}
 }
 
-// TestReadPoolReadAt: many callers at once, of which one reads by itself, each get their own bytes and errors.
+// TestReadPoolReadAt: concurrent callers each get their own bytes and errors.
 func TestReadPoolReadAt(t *testing.T) {
 	const callers = 8
 	d := open(t, newFile(t, 1<<20), device.Options{})

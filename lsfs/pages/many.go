@@ -57,8 +57,8 @@ func (pg *Pager) FaultAll(ids []uint32, hold bool) error {
 	return nil
 }
 
-// Fetch reads pages that will be needed in a moment, and says whether it got all of them. It only saves time: it holds
-// no page, and one that it cannot read stays missing until Fault tells why. Any goroutine may call it. It sorts and
+// Fetch reads pages that will be needed in a moment, and says whether it got all of them. It only saves time, and holds
+// no page. An unreadable page stays missing: Fault reports the error. Any goroutine may call Fetch. It sorts and
 // compacts ids, and takes the lock itself.
 func (pg *Pager) Fetch(ids []uint32) (all bool) {
 	m := <-pg.fetchers
