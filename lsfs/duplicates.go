@@ -12,7 +12,6 @@ import (
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/catalogue"
-	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/format"
 	"github.com/twinsan/twinsan/vol"
 )
@@ -63,11 +62,7 @@ type mergeRun struct {
 	portion int    // most words in one task
 	stop    <-chan struct{}
 
-	ops   int64
-	buf   []byte // aligned
-	reads []device.Read
-	batch []*device.Read
-
+	ops    int64
 	list   []catalogue.Block // gathered, not looked up yet
 	known  []uint64          // for each: the identity that the catalogue has, 0: none
 	put    []catalogue.Block
@@ -82,8 +77,7 @@ type mergeRun struct {
 type mergeStore interface {
 	entriesEnd() uint64
 	entry(b BID, e *format.Entry, f func()) (alive bool, err error)
-	fillFrom(low, end uint64, buf []byte, reads []device.Read, batch []*device.Read,
-		use func(first uint64, page []byte) int64) (n int64, err error)
+	peekEntries(low, end uint64, use func(first uint64, page []byte)) error
 	holders() []*Volume
 	leafWalk(throttle readThrottle, f func(v vol.ID, first uint64, leaf uint32, data []byte)) *leafWalk
 	readBlocks(ctx context.Context, list []BID, want func(e *format.Entry) bool,
@@ -154,22 +148,20 @@ func (f *mergeRun) gather(group, end uint64) error {
 	}
 	low := group * fillPages * format.EntriesPerPage
 	before, changed := len(f.list), false
-	_, err := f.core.fillFrom(low, min(end, low+fillPages*format.EntriesPerPage), f.buf, f.reads, f.batch,
-		func(first uint64, page []byte) int64 {
-			mark := &g.Marks[first/format.EntriesPerPage%fillPages]
-			d := digest(page)
-			if d == *mark {
-				return 0
+	err := f.core.peekEntries(low, min(end, low+fillPages*format.EntriesPerPage), func(first uint64, page []byte) {
+		mark := &g.Marks[first/format.EntriesPerPage%fillPages]
+		d := digest(page)
+		if d == *mark {
+			return
+		}
+		*mark, changed = d, true
+		for i := range format.EntriesPerPage {
+			if e := format.EntryAt(page, i); merges(e) {
+				f.list = append(f.list, catalogue.Block{Fingerprint: dedup.Fingerprint(e[:32]),
+					Ref: uint64(identityAt(BID(first), i, e))})
 			}
-			*mark, changed = d, true
-			for i := range format.EntriesPerPage {
-				if e := format.EntryAt(page, i); merges(e) {
-					f.list = append(f.list, catalogue.Block{Fingerprint: dedup.Fingerprint(e[:32]),
-						Ref: uint64(identityAt(BID(first), i, e))})
-				}
-			}
-			return 0
-		})
+		}
+	})
 	if changed {
 		f.groups = append(f.groups, g)
 	}

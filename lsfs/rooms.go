@@ -5,8 +5,6 @@ import (
 	"fmt"
 
 	"github.com/twinsan/twinsan/lsfs/catalogue"
-	"github.com/twinsan/twinsan/lsfs/device"
-	"github.com/twinsan/twinsan/lsfs/format"
 )
 
 // rooms holds all parts above the core. No other type knows both the store and these parts: rooms creates, starts and
@@ -195,11 +193,8 @@ func mergePass(ctx context.Context, s *Store, c fingerprintCatalogue) error {
 	}
 	f := &mergeRun{
 		core: core{s}, merger: &s.rooms().merger, news: s.news, cat: c, refsMax: s.refsMax - mergesMax,
-		portion: s.cfg.portions.merges, stop: s.stop,
-		ops: s.stats.ops.Load(), buf: device.AlignedBuffer(fillPages * format.PageSize),
-		reads: make([]device.Read, fillPages), batch: make([]*device.Read, 0, fillPages),
+		portion: s.cfg.portions.merges, stop: s.stop, ops: s.stats.ops.Load(),
 		pairs: make(map[BID]pair), limit: int(min(max(s.cfg.MetadataBytes/pairsPer, pairsMin), pairsMax)),
 	}
-	defer device.FreeAligned(f.buf)
 	return f.run(ctx)
 }

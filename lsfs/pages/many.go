@@ -1,32 +1,38 @@
 package pages
 
 import (
-	"slices"
-
 	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/format"
 )
 
 const (
-	// manyMax is the number of pages that are read at once: as many as the readers have at the devices, and as many
-	// again that wait.
-	manyMax = 32
+	// manyMax is the number of pages that are read at once.
+	manyMax = 128
+	// manyGap is the gap that a run may have. A checkpoint writes the identity pages of a leaf side by side, and one of
+	// them is often in RAM already.
+	manyGap = format.PageSize
 	// fetchersMax bounds the calls of Fetch that read at the same time. Further ones wait (BOUNDED).
 	fetchersMax = 8
 )
 
-// many holds the buffers for reading many pages at once. One after the other, the reads would take many times as long.
+// many reads many pages at once: one after the other, the reads would take many times as long. Pages that stand side by
+// side share a read.
 type many struct {
-	buf     []byte // aligned
-	reads   [manyMax]device.Read
-	batch   []*device.Read
-	ids     [manyMax]uint32
-	entries [manyMax]format.DirEntry
+	buf   []byte     // aligned
+	list  []standing // to be read; their addresses are held
+	runs  []run      // parts of list
+	reads [manyMax]device.Read
+	batch []*device.Read // a read for each run
+	got   []fetched      // of readMany
 }
 
-func newMany() *many {
-	return &many{buf: device.AlignedBuffer(manyMax * format.PageSize), batch: make([]*device.Read, 0, manyMax)}
+// fetched is a page that was read and checked, and its content.
+type fetched struct {
+	loaded
+	content []byte
 }
+
+func newMany() *many { return &many{buf: device.AlignedBuffer(manyMax * (format.PageSize + manyGap))} }
 
 // free takes nil too.
 func (m *many) free() {
@@ -35,106 +41,62 @@ func (m *many) free() {
 	}
 }
 
-// FaultAll is Fault for many pages. It sorts and compacts ids. The caller has the committing role.
-func (pg *Pager) FaultAll(ids []uint32, hold bool) error {
-	if len(ids) == 1 {
-		return pg.Fault(ids[0], hold)
+// add puts a missing page on the list, unless no device has its address. The caller has the lock.
+func (m *many) add(pg *Pager, id uint32) bool {
+	e := *pg.entry(id)
+	held := pg.disks.Hold(e.Addr)
+	if held {
+		m.list = append(m.list, standing{id, e})
 	}
-	if pg.many == nil {
-		pg.many = newMany()
+	return held
+}
+
+// plan makes the batch of reads for the list.
+func (m *many) plan(disks Disks) {
+	sortByAddress(m.list)
+	m.runs, m.batch = m.runs[:0], m.batch[:0]
+	for list, buf := m.list, m.buf; len(list) > 0; {
+		run := run(list[:1])
+		for len(run) < len(list) && run.reaches(list[len(run)].Addr, manyGap) {
+			run = list[:len(run)+1]
+		}
+		r := &m.reads[len(m.batch)]
+		r.P, buf, list = buf[:run.bytes()], buf[run.bytes():], list[len(run):]
+		disks.Plan(r, run[0].Addr)
+		m.runs, m.batch = append(m.runs, run), append(m.batch, r)
 	}
-	slices.Sort(ids)
-	for some := range slices.Chunk(slices.Compact(ids), manyMax) {
-		if pg.readMany(pg.many, some, hold) {
+}
+
+// retry reads the pages of failed runs one by one, so that a bad sector costs only its own page.
+func (m *many) retry(disks Disks) {
+	for i, run := range m.runs {
+		whole := m.batch[i]
+		if whole.Err == nil || len(run) == 1 {
 			continue
 		}
-		for _, id := range some {
-			if err := pg.Fault(id, hold); err != nil {
-				return err
+		whole.Err = nil
+		for _, p := range run {
+			single := &device.Read{P: run.part(p, whole)}
+			disks.Plan(single, p.Addr)
+			if disks.ReadBatch([]*device.Read{single}); single.Err != nil {
+				clear(single.P) // it fails its checksum
 			}
 		}
 	}
-	return nil
 }
 
-// Fetch reads pages that will be needed in a moment, and says whether it got all of them. It only saves time, and holds
-// no page. An unreadable page stays missing: Fault reports the error. Any goroutine may call Fetch. It sorts and
-// compacts ids, and takes the lock itself.
-func (pg *Pager) Fetch(ids []uint32) (all bool) {
-	m := <-pg.fetchers
-	if m == nil {
-		m = newMany()
+// finish calls use for each page that was read and is intact, and empties the list. The content is valid until the next
+// read.
+func (m *many) finish(disks Disks, use func(p standing, content []byte)) {
+	for _, p := range m.list {
+		disks.Release(p.Addr)
 	}
-	defer func() { pg.fetchers <- m }()
-	all = true
-	slices.Sort(ids)
-	for some := range slices.Chunk(slices.Compact(ids), manyMax) {
-		all = pg.readMany(m, some, false) && all
-	}
-	return all
-}
-
-// readMany reads up to manyMax pages at once, and says whether it got all of them. It leaves to Fault the pages that
-// are damaged, that could not be read before, or that have moved meanwhile.
-func (pg *Pager) readMany(m *many, ids []uint32, hold bool) (all bool) {
-	all = pg.plan(m, ids, hold)
-	if hold {
-		pg.awaited.begin(m.batch)
-		defer pg.awaited.end()
-	}
-	pg.disks.ReadBatch(m.batch)
-	pg.nReads.Add(int64(len(m.batch)))
-	var intact [manyMax]bool
-	var sums [manyMax]summary
-	for i, r := range m.batch {
-		e := &m.entries[i]
-		pg.disks.Release(e.Addr)
-		// CHECKED: no page is used before its checksum agrees with the directory.
-		if intact[i] = r.Err == nil && format.Checksum(r.P) == e.Sum; intact[i] {
-			sums[i] = summaryOf(e.Kind, r.P)
-		}
-	}
-	pg.mu.Lock()
-	defer pg.mu.Unlock()
-	for i, r := range m.batch {
-		id := m.ids[i]
-		if pg.Missing(id) {
-			if !intact[i] || *pg.entry(id) != m.entries[i] {
-				all = false
-				continue
+	for i, run := range m.runs {
+		for _, p := range run {
+			if page := run.intact(p, m.batch[i]); page != nil {
+				use(p, page)
 			}
-			pg.install(id, r.P, sums[i])
-		}
-		if hold {
-			pg.Hold(id)
 		}
 	}
-	return all
-}
-
-// plan makes the batch of reads for those of the pages that are missing, and says whether it has all of them.
-func (pg *Pager) plan(m *many, ids []uint32, hold bool) (all bool) {
-	pg.mu.RLock()
-	defer pg.mu.RUnlock()
-	m.batch, all = m.batch[:0], true
-	for _, id := range ids {
-		if !pg.Missing(id) {
-			if hold {
-				pg.Hold(id)
-			}
-			continue
-		}
-		e := *pg.entry(id)
-		if pg.Unreadable(id) || !pg.disks.Hold(e.Addr) {
-			all = false
-			continue
-		}
-		i := len(m.batch)
-		m.ids[i], m.entries[i] = id, e
-		r := &m.reads[i]
-		r.P = m.buf[i*format.PageSize:][:format.PageSize]
-		pg.disks.Plan(r, e.Addr)
-		m.batch = append(m.batch, r)
-	}
-	return all
+	m.list = m.list[:0]
 }

@@ -11,7 +11,7 @@ type Needs struct {
 }
 
 // needsMax bounds the pages that are collected before they are read (BOUNDED).
-const needsMax = 32 * manyMax
+const needsMax = 8 * manyMax
 
 // Needs makes an empty list.
 func (pg *Pager) Needs() Needs { return Needs{pg: pg, Missing: make([]uint32, 0, needsMax)} }

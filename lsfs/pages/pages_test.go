@@ -266,7 +266,8 @@ func TestSharedTreesStayApart(t *testing.T) {
 // inRuns is a memory that reads several pages at once, and counts the reads.
 type inRuns struct {
 	*memory
-	before func() // called once, before the next read
+	before func()      // called once, before the next read
+	bad    format.Addr // a read that includes it fails
 	reads  int
 	mu     sync.Mutex
 }
@@ -294,6 +295,9 @@ func (m *inRuns) ReadBatch(batch []*device.Read) {
 	defer m.mu.Unlock()
 	for _, r := range batch {
 		m.reads++
+		if r.Err = nil; r.Off <= int64(m.bad) && int64(m.bad) < r.Off+int64(len(r.P)) {
+			r.Err = errNoPage
+		}
 		for i := 0; i < len(r.P); i += format.PageSize {
 			copy(r.P[i:], m.pages[format.Addr(r.Off+int64(i))])
 		}

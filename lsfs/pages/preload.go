@@ -1,7 +1,6 @@
 package pages
 
 import (
-	"cmp"
 	"slices"
 	"sync"
 
@@ -10,25 +9,18 @@ import (
 )
 
 const (
-	// A run is read at once, with everything that stands between its pages. A gap of runGap bytes takes less time than
-	// another read.
-	runBytes, runGap = 256 << 10, 32 << 10
-	runsAtOnce       = 16
+	// preloadGap is the gap that a run may have: reading it takes less time than another read.
+	preloadGap = 28 << 10
+	runsAtOnce = 16
 )
-
-// standing is a page that is not in RAM, and its place.
-type standing struct {
-	id uint32
-	format.DirEntry
-}
 
 // preloader is one reader of Preload. It fills a new slab without the lock, so that nobody waits while the kernel finds
 // the memory. Then the pager adopts the slab.
 type preloader struct {
 	pg    *Pager
-	list  []standing   // still to read, by address
-	runs  [][]standing // for this slab; the first address of each is held
-	buf   []byte       // for runsAtOnce runs
+	list  []standing // still to read, by address
+	runs  []run      // for this slab; the first address of each is held
+	buf   []byte     // for runsAtOnce runs
 	slab  []byte
 	pages []loaded // pages[i] is in frame i+1 of the slab: frame 0 of the first slab is none
 }
@@ -45,7 +37,7 @@ type loaded struct {
 // or all frames are in use. Preload takes the lock itself.
 func (pg *Pager) Preload(readers int, goOn func() bool) {
 	list := pg.notResident()
-	slices.SortFunc(list, func(a, b standing) int { return cmp.Compare(a.Addr, b.Addr) })
+	sortByAddress(list)
 	var all sync.WaitGroup
 	for part := range slices.Chunk(list, max(len(list)/readers+1, slabFrames)) {
 		all.Go(func() {
@@ -76,17 +68,14 @@ func (pg *Pager) notResident() (list []standing) {
 	return list
 }
 
-// stands says whether a page of the list is still at its place, and still not in RAM.
-func (pg *Pager) stands(p standing) bool { return pg.Missing(p.id) && *pg.entry(p.id) == p.DirEntry }
-
 // plan takes the runs of one slab from the list. It returns false if there are none.
 func (p *preloader) plan() bool {
 	pg := p.pg
 	p.runs = p.runs[:0]
 	for room := slabFrames - 1; room > 0 && len(p.list) > 0; {
-		var run []standing
+		var run run
 		pg.mu.RLock()
-		for ; len(p.list) > 0 && len(run) < room && continues(run, p.list[0].Addr); p.list = p.list[1:] {
+		for ; len(p.list) > 0 && len(run) < room && run.reaches(p.list[0].Addr, preloadGap); p.list = p.list[1:] {
 			if next := p.list[0]; pg.stands(next) && (len(run) > 0 || pg.disks.Hold(next.Addr)) {
 				run = append(run, next)
 			}
@@ -99,12 +88,6 @@ func (p *preloader) plan() bool {
 	return len(p.runs) > 0
 }
 
-// continues says whether the read of a run should take in the page at a later address.
-func continues(run []standing, at format.Addr) bool {
-	return len(run) == 0 || at.Segment() == run[0].Addr.Segment() && at-run[len(run)-1].Addr <= runGap &&
-		at-run[0].Addr <= runBytes-format.PageSize
-}
-
 // read fills a new slab with the intact pages of the runs.
 func (p *preloader) read() {
 	disks := p.pg.disks
@@ -114,24 +97,21 @@ func (p *preloader) read() {
 		batch := make([]*device.Read, len(runs))
 		for i, run := range runs {
 			batch[i] = &reads[i]
-			batch[i].P = p.buf[i*runBytes:][:int(run[len(run)-1].Addr-run[0].Addr)+format.PageSize]
+			batch[i].P = p.buf[i*runBytes:][:run.bytes()]
 			disks.Plan(batch[i], run[0].Addr)
 		}
 		disks.ReadBatch(batch)
 		for i, run := range runs {
 			disks.Release(run[0].Addr)
-			if reads[i].Err == nil {
-				p.keep(run, reads[i].P)
-			}
+			p.keep(run, &reads[i])
 		}
 	}
 }
 
-// keep copies the pages of a run from the bytes that were read into the slab.
-func (p *preloader) keep(run []standing, read []byte) {
+// keep copies the intact pages of a run into the slab.
+func (p *preloader) keep(run run, read *device.Read) {
 	for _, s := range run {
-		// CHECKED: no page is used before its checksum agrees with the directory.
-		if page := read[s.Addr-run[0].Addr:][:format.PageSize]; format.Checksum(page) == s.Sum {
+		if page := run.intact(s, read); page != nil {
 			p.pages = append(p.pages, loaded{s, summaryOf(s.Kind, page)})
 			copy(p.slab[len(p.pages)*format.PageSize:], page)
 		}

@@ -1,0 +1,115 @@
+package pages
+
+import "slices"
+
+// FaultAll is Fault for many pages. It sorts and compacts ids. The caller has the committing role.
+func (pg *Pager) FaultAll(ids []uint32, hold bool) error {
+	if len(ids) == 1 {
+		return pg.Fault(ids[0], hold)
+	}
+	if pg.many == nil {
+		pg.many = newMany()
+	}
+	slices.Sort(ids)
+	for some := range slices.Chunk(slices.Compact(ids), manyMax) {
+		if pg.readMany(pg.many, some, hold) {
+			continue
+		}
+		for _, id := range some {
+			if err := pg.Fault(id, hold); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// Fetch reads pages that will be needed in a moment, and says whether it got all of them. It only saves time, and holds
+// no page. An unreadable page stays missing: Fault reports the error. Any goroutine may call Fetch. It sorts and
+// compacts ids, and takes the lock itself.
+func (pg *Pager) Fetch(ids []uint32) (all bool) {
+	m := pg.fetcher()
+	defer func() { pg.fetchers <- m }()
+	all = true
+	slices.Sort(ids)
+	for some := range slices.Chunk(slices.Compact(ids), manyMax) {
+		all = pg.readMany(m, some, false) && all
+	}
+	return all
+}
+
+// fetcher waits for a reader. The caller returns it to pg.fetchers.
+func (pg *Pager) fetcher() *many {
+	if m := <-pg.fetchers; m != nil {
+		return m
+	}
+	return newMany()
+}
+
+// readMany reads up to manyMax pages at once, and says whether it got all of them. It leaves to Fault the pages that
+// are damaged, that could not be read before, or that have moved meanwhile.
+func (pg *Pager) readMany(m *many, ids []uint32, hold bool) (all bool) {
+	all = true
+	pg.mu.RLock()
+	for _, id := range ids {
+		if pg.Missing(id) {
+			all = !pg.Unreadable(id) && m.add(pg, id) && all
+		} else if hold {
+			pg.Hold(id)
+		}
+	}
+	pg.mu.RUnlock()
+	m.plan(pg.disks)
+	if hold {
+		pg.awaited.begin(m.batch)
+		defer pg.awaited.end()
+	}
+	wanted := len(m.list)
+	pg.nReads.Add(int64(wanted))
+	m.got = m.got[:0]
+	pg.disks.ReadBatch(m.batch)
+	m.finish(pg.disks, func(p standing, content []byte) {
+		m.got = append(m.got, fetched{loaded{p, summaryOf(p.Kind, content)}, content})
+	})
+	pg.mu.Lock()
+	defer pg.mu.Unlock()
+	for _, p := range m.got {
+		if pg.stands(p.standing) {
+			pg.install(p.id, p.content, p.summary)
+		}
+		all = all && !pg.Missing(p.id)
+		if hold {
+			pg.Hold(p.id)
+		}
+	}
+	return all && len(m.got) == wanted
+}
+
+// Peek calls use for the identity pages of slots [low, end) of a tree, in any order; they are at most manyMax. It
+// reads missing ones past the frames, which are left to pages in use, and skips those that are damaged. Their content
+// may be out of date when use gets it. Peek takes the lock itself; for a resident page use runs under it.
+func (pg *Pager) Peek(t *Tree, low, end uint64, use func(first uint64, page []byte)) (err error) {
+	m := pg.fetcher()
+	defer func() { pg.fetchers <- m }()
+	firsts := make(map[uint32]uint64)
+	for slot := low; slot < end && err == nil; {
+		pg.mu.RLock()
+		leaf, missing, span, _ := pg.LeafAt(*t, EntryShift, slot)
+		if leaf != 0 && pg.Resident(leaf) {
+			use(slot, pg.Data(leaf))
+		} else if leaf != 0 && m.add(pg, leaf) {
+			firsts[leaf] = slot
+		}
+		pg.mu.RUnlock()
+		if missing != 0 {
+			err = pg.Fault(missing, false)
+		} else {
+			slot = NextSpan(slot, max(span, EntryShift))
+		}
+	}
+	m.plan(pg.disks)
+	pg.disks.ReadBatch(m.batch)
+	m.retry(pg.disks)
+	m.finish(pg.disks, func(p standing, content []byte) { use(firsts[p.id], content) })
+	return err
+}
