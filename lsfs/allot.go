@@ -106,6 +106,17 @@ func (s *allotter) allotNear(t pages.Tree, i uint64) (BID, error) {
 	}
 }
 
+// expect collects the missing pages at which allotNear will look for an operation. Without snapshots and clones it looks
+// only at those of the old identities, which the operation needs anyway. The caller has Store.mu.
+func (s *allotter) expect(t pages.Tree, op *Op) {
+	if len(op.Blocks) <= nearMost && s.keeps() && s.pg.ResidentPages() < s.pg.Pages() {
+		s.near(t, uint64(op.Start))
+	}
+}
+
+// keeps says whether snapshots or clones may keep blocks that are overwritten.
+func (s *allotter) keeps() bool { return len(s.snapshots) > 0 || s.pg.SharedPages() > 0 }
+
 // allotBegun takes an identity on the page that this batch has begun for a leaf, or begins such a page. Later batches
 // use the rest of the page through allotNear.
 func (s *allotter) allotBegun(leaf uint32) (BID, error) {
@@ -154,7 +165,7 @@ func (s *allotter) near(t pages.Tree, i uint64) (b BID, alone uint32) {
 		return b, 0
 	}
 	refs := format.EntryRefs(format.EntryAt(s.pg.Data(id), int(old.slot()%format.EntriesPerPage)))
-	if !shared && s.pg.Parents(leaf) == 1 && (refs == 1 || len(s.snapshots) == 0 && s.pg.SharedPages() == 0) {
+	if !shared && s.pg.Parents(leaf) == 1 && (refs == 1 || !s.keeps()) {
 		return 0, 0 // the overwrite frees the old slot for the next one, or only an equal block keeps it
 	}
 	newest := uint64(0)

@@ -146,12 +146,13 @@ func (s *Store) runBatch(refuse bool) {
 	b.plan()
 	s.known = b.known
 	s.foreseeProbes(b.ops)
+	ready := len(b.ops)
 	if b.several() {
-		s.prefetch(b.ops)
+		ready = s.prefetch(b.ops, &s.bids)
 	}
 	defer s.gaps.close()
 	for i, op := range b.ops {
-		if i > 0 && (s.pg.Held() > s.pg.Frames()/2 || s.gaps.tolerant) {
+		if i > 0 && (i == ready || s.pg.Held() > s.pg.Frames()/2 || s.gaps.tolerant) {
 			// BOUNDED: one write into a shared leaf may need the identities of 512 blocks. And an operation that goes
 			// on without an unreadable page is the last of its commit: later ones may need that page.
 			s.putBack(i)

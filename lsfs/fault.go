@@ -11,16 +11,30 @@ import (
 // of the identities.
 const prefetchRounds = 8
 
-// prefetch reads the pages of maps and identities that the operations of the batch need, so that staging finds them
-// in RAM. It only saves time.
-func (s *state) prefetch(ops []*Op) {
+// prefetchOps is for how many operations pages are read together. Each may need ten, if it copies a shared leaf.
+const prefetchOps = 128
+
+// prefetch reads the pages of maps and identities that the operations of a batch need, so that staging finds them in
+// RAM. It stops when a quarter of the frames is held (BOUNDED), and returns for how many operations it has read pages.
+// The others should wait for the next batch: staging would read their pages one after the other.
+func (s *state) prefetch(ops []*Op, bids *allotter) (n int) {
+	for some := range slices.Chunk(ops, min(prefetchOps, max(s.pg.Frames()/64, 1))) {
+		s.prefetchSome(some, bids)
+		if n += len(some); s.pg.Held() > s.pg.Frames()/4 {
+			break
+		}
+	}
+	return n
+}
+
+func (s *state) prefetchSome(ops []*Op, bids *allotter) {
 	for range prefetchRounds {
 		s.needs.Reset()
 		s.ways.reset()
 		s.mu.RLock()
 		for _, op := range ops {
-			if s.pg.Held()+2*len(s.ways.words) > s.pg.Frames()/4 {
-				break // the batch ends soon (BOUNDED)
+			if s.pg.Held() > s.pg.Frames()*3/8 {
+				break // long writes, or leaves whose identities are scattered (BOUNDED)
 			}
 			if s.needs.Full() {
 				break // the next round goes on
@@ -36,6 +50,7 @@ func (s *state) prefetch(ops []*Op) {
 			} else {
 				s.scanRange(v, uint64(op.Start), uint64(op.Start)+uint64(op.Count), pages.ParentsMax)
 			}
+			bids.expect(v.mapTree, op)
 			for _, b := range op.Pinned {
 				if b != 0 {
 					s.scanIdentity(b)
@@ -50,26 +65,39 @@ func (s *state) prefetch(ops []*Op) {
 	}
 }
 
-// fetchPages is prefetch for goroutines without the committing role, and holds nothing. It reads the pages of n walks,
-// level by level. walk runs under the read lock, and returns the first page that walk i lacks; 0: none.
-func (s *state) fetchPages(n int, walk func(i int) (missing uint32)) {
+// fetchMissing is prefetch for goroutines without the committing role, and holds nothing. It reads pages level by
+// level. walk runs under the read lock, and appends the pages that it lacks.
+func (s *state) fetchMissing(walk func(missing []uint32) []uint32) {
 	if s.pg.ResidentPages() == s.pg.Pages() {
 		return // the caller's own walks would only be made twice
 	}
 	var missing []uint32
 	for range prefetchRounds {
 		s.mu.RLock()
-		for i := range n {
-			if page := walk(i); page != 0 {
-				missing = append(missing, page)
-			}
-		}
+		missing = walk(missing[:0])
 		s.mu.RUnlock()
 		if len(missing) == 0 || !s.pg.Fetch(missing) {
 			return
 		}
-		missing = missing[:0]
 	}
+}
+
+// fetchPages is fetchMissing for n walks. walk returns the first page that walk i lacks; 0: none.
+func (s *state) fetchPages(n int, walk func(i int) (missing uint32)) {
+	s.fetchMissing(func(missing []uint32) []uint32 {
+		for i := range n {
+			missing = appendPage(missing, walk(i))
+		}
+		return missing
+	})
+}
+
+// appendPage adds a page to a list, unless it is 0 or the last one there.
+func appendPage(list []uint32, page uint32) []uint32 {
+	if page == 0 || len(list) > 0 && list[len(list)-1] == page {
+		return list
+	}
+	return append(list, page)
 }
 
 // prefetchMoves is prefetch for the identities of blocks that move.

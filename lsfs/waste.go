@@ -30,7 +30,7 @@ func (c core) wasteful() (list []*Volume) {
 
 // nextTrim returns the next step of freeing what a volume or snapshot does not need: shed a tree, remove a volume,
 // delete a stale snapshot, or trim a tail. If t is nil, nothing is left. The step needs room for the pages that change
-// with so many leaves.
+// with so many leaves. It may read pages.
 func (c core) nextTrim(v *Volume) (t *task, leaves int64, err error) {
 	c.mu.RLock()
 	empty := v.mapTree.Top == 0 && v.versions.Top == 0
@@ -41,6 +41,7 @@ func (c core) nextTrim(v *Volume) (t *task, leaves int64, err error) {
 	case stale:
 		return &task{kind: taskForget, volume: v.id, of: v.id}, 1, nil
 	case shed:
+		c.fetchShed(v, c.cfg.portions.shed)
 		return &task{kind: taskShed, volume: v.id}, 1, nil
 	case gone:
 		return &task{kind: taskGone, volume: v.id}, 0, nil
