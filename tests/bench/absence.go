@@ -12,8 +12,8 @@ import (
 	"github.com/twinsan/twinsan/tests/lab"
 )
 
-// absenceRows is the name of absenceTable.
-const absenceRows = "absence"
+// absenceRows and largeAbsenceRows are the names of absenceTable and largeAbsenceTable.
+const absenceRows, largeAbsenceRows = "absence", "absence-large"
 
 // hosts says when hosts write 4 KiB at random during an absence.
 type hosts string
@@ -24,20 +24,32 @@ const (
 	hostsGoOn hosts = "go on" // all the time
 )
 
-// absenceTable kills the node that does not own the volume, starts it again after each of the given times, and measures
-// how soon it is in sync.
-func (b *bench) absenceTable(ctx context.Context) (string, error) {
+func (b *bench) absenceTable(ctx context.Context) (string, error) { return b.absences(ctx, b.sizeMiB) }
+
+// largeAbsenceTable is absenceTable for the volume of sizeTable, whose metadata may not fit the RAM.
+func (b *bench) largeAbsenceTable(ctx context.Context) (string, error) {
+	if err := b.setUpLarge(ctx); err != nil {
+		return "", err
+	}
+	return b.absences(ctx, b.largeGiB<<10, "--compress", sizeZeros)
+}
+
+// absences kills the node that does not own the volume, starts it again after each of the given times, and measures how
+// soon it is in sync. Hosts write to the first mib MiB; content has more flags for the load generator.
+func (b *bench) absences(ctx context.Context, mib int64, content ...string) (string, error) {
+	load := append([]string{"--rw", "randwrite", "--iodepth", "32", "--ramp", "0", "--runtime", "3600", "--size",
+		fmt.Sprint(mib << 20)}, content...)
 	var t strings.Builder
 	fmt.Fprintf(&t, "\nA node that was killed comes back; 4K random writes to %d MiB, 32 in flight\n\n"+
 		"| away | hosts | missed MiB | portals open after | in sync after | writes/s before | "+
-		"writes/s meanwhile | status said, of the time left |\n|--:|---|--:|--:|--:|--:|--:|--:|\n", b.sizeMiB)
+		"writes/s meanwhile | status said, of the time left |\n|--:|---|--:|--:|--:|--:|--:|--:|\n", mib)
 	for _, away := range strings.Split(b.away, ",") {
 		d, err := time.ParseDuration(away)
 		if err != nil {
 			return "", err
 		}
 		for _, h := range []hosts{hostsIdle, hostsStop, hostsGoOn} {
-			a, err := b.absence(ctx, d, h)
+			a, err := b.absence(ctx, d, h, load)
 			if err != nil {
 				return "", fmt.Errorf("away for %s: %w", d, err)
 			}
@@ -81,18 +93,14 @@ func (a *returned) said() string {
 	return fmt.Sprintf("%.1f (%.1f to %.1f)", parts[len(parts)/2], parts[0], parts[len(parts)-1])
 }
 
-func (b *bench) absence(ctx context.Context, away time.Duration, h hosts) (a returned, err error) {
+func (b *bench) absence(ctx context.Context, away time.Duration, h hosts, load []string) (a returned, err error) {
 	if b.volume, err = b.cluster.Volume(ctx, volumeName); err != nil {
 		return a, err
 	}
 	owner, other := b.volume.Owner, b.volume.Other()
-	write := func() (*lab.Load, error) {
-		return lab.Start(ctx, b.iscsiload, "--rw", "randwrite", "--iodepth", "32", "--ramp", "0", "--runtime", "3600",
-			"--size", fmt.Sprint(b.sizeMiB<<20), b.cluster.URL(owner, b.volume.LUN))
-	}
 	// during runs f beside writes and returns their rate.
 	during := func(f func() error) (float64, error) {
-		l, err := write()
+		l, err := lab.Start(ctx, b.iscsiload, append(slices.Clone(load), b.cluster.URL(owner, b.volume.LUN))...)
 		if err != nil {
 			return 0, err
 		}
@@ -109,18 +117,13 @@ func (b *bench) absence(ctx context.Context, away time.Duration, h hosts) (a ret
 		}
 		return res.IOPS, nil
 	}
-	rest := func(d time.Duration) error {
-		select {
-		case <-time.After(d):
-			return nil
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
-	if a.before, err = during(func() error { return rest(b.runtime) }); err != nil {
+	if err := b.quiet(ctx, other); err != nil {
 		return a, err
 	}
-	leave := func() error { return errors.Join(b.demo(ctx, "kill", other), rest(away)) }
+	if a.before, err = during(func() error { return rest(ctx, b.runtime) }); err != nil {
+		return a, err
+	}
+	leave := func() error { return errors.Join(b.demo(ctx, "kill", other), rest(ctx, away)) }
 	if h == hostsIdle {
 		err = leave()
 	} else {
@@ -135,6 +138,30 @@ func (b *bench) absence(ctx context.Context, away time.Duration, h hosts) (a ret
 		return a, err
 	}
 	return a, back()
+}
+
+func rest(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// quiet returns when a node has logged nothing for a second: it has freed the fallback of its last resync.
+func (b *bench) quiet(ctx context.Context, node string) error {
+	for last := -1.0; ; {
+		var logged float64
+		err := scrape(ctx, b.cluster.Node(node).Metrics, map[string]*float64{"twinsan_log_bytes_total": &logged})
+		if err != nil || logged == last {
+			return err
+		}
+		last = logged
+		if err := rest(ctx, time.Second); err != nil {
+			return err
+		}
+	}
 }
 
 // portalOpens sends the time from now until a portal takes a connection, a minute at most.

@@ -17,6 +17,7 @@
 //	go run ./tests/bench -rows absence      how soon a node that was away is in sync again
 //	go run ./tests/bench -rows policy       the policies of volumes beside each other
 //	go run ./tests/bench -rows sizes        random writes over 1 to 64 GiB, and starts after them
+//	go run ./tests/bench -rows absence-large  the rows of "absence" for the volume of "sizes"
 //	go run ./tests/bench -rows aged         pools after long use, with little RAM for metadata and enough
 //	go run ./tests/bench -rows parts        what disk and loopback take by themselves
 //	go run ./tests/bench -rows trace        commits, sleeps and system calls of writes (root, perf)
@@ -98,8 +99,8 @@ func main() {
 	flag.StringVar(&b.tree, "tree", "/usr/bin", "directory with files for the rows \"transfers\"")
 	flag.BoolVar(&b.withBare, "bare", false, "measure writes on the bare mirror too, which has no metadata")
 	flag.StringVar(&b.beforeBinary, "before", "", "another build of twinsan, to measure in turn with -binary")
-	flag.Int64Var(&b.largeGiB, "large-gib", 64, "size of the volume, with -rows sizes")
-	flag.Var(&b.metadataRAM, "metadata-ram", "RAM of each node for metadata, with -rows sizes "+
+	flag.Int64Var(&b.largeGiB, "large-gib", 64, "size of the volume, with -rows sizes and absence-large")
+	flag.Var(&b.metadataRAM, "metadata-ram", "RAM of each node for metadata, with -rows sizes and absence-large "+
 		"(default: the choice of init for disks of twice the volume's size)")
 	role := flag.String("part", "", "what this process does for the bench that has started it")
 	flag.Parse()
@@ -140,7 +141,7 @@ func (b *bench) run(ctx context.Context) (err error) {
 	m.Device = b.device
 	defer func() { err = errors.Join(err, b.tearDown()) }()
 	// Some tables have clusters of their own, or none.
-	if !slices.Contains([]string{linkRows, partRows, sizeRows, agedRows}, b.rows) {
+	if !slices.Contains([]string{linkRows, partRows, sizeRows, largeAbsenceRows, agedRows}, b.rows) {
 		if err := b.setUp(ctx, m); err != nil {
 			return err
 		}
@@ -194,6 +195,7 @@ func (b *bench) tables() []table {
 		{b.rows == partRows, b.partTable},
 		{b.rows == traceRows, b.traceTable},
 		{b.rows == absenceRows, b.absenceTable},
+		{b.rows == largeAbsenceRows, b.largeAbsenceTable},
 		{b.rows == sizeRows, b.sizeTable},
 		{b.rows == agedRows, b.agedTable},
 	}

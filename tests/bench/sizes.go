@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -29,31 +28,35 @@ const (
 	sizeGarbage = 40
 )
 
-// sizeTable measures random writes of 4 KiB over a growing part of a volume that was written as a whole, on nodes with
-// -metadata-ram, and how long a start takes when a node is killed after such writes.
-func (b *bench) sizeTable(ctx context.Context) (_ string, err error) {
+// setUpLarge starts a cluster whose nodes have -metadata-ram, and writes its large volume as a whole.
+func (b *bench) setUpLarge(ctx context.Context) (err error) {
 	if b.metadataRAM == 0 {
 		file := config.Default()
 		file.Store.Devices, file.Store.DeviceSize = []string{""}, vol.Size(2*b.largeGiB)<<30
 		b.metadataRAM = (&doctor.Machine{Config: file}).MetadataRAM()
 	}
-	c, err := b.startWith(ctx, lab.Options{Binary: b.binary, Dir: filepath.Join(b.dir, sizeRows),
+	b.cluster, err = b.startWith(ctx, lab.Options{Binary: b.binary, Dir: filepath.Join(b.dir, sizeRows),
 		Volumes: []string{fmt.Sprintf("%s:%dG", volumeName, b.largeGiB)}}, max(b.largeGiB*3/8, 8)<<30, b.metadataRAM,
 		sizeGarbage)
 	if err != nil {
-		return "", err
+		return err
 	}
-	defer func() { err = errors.Join(err, c.Clean()) }()
 	b.say("filling %d GiB", b.largeGiB)
-	_, err = b.writeLarge(ctx, c, b.largeGiB, "--rw", "write", "--once", "--bs", "1m", "--iodepth", "8")
-	if err != nil {
+	_, err = b.writeLarge(ctx, b.largeGiB, "--rw", "write", "--once", "--bs", "1m", "--iodepth", "8")
+	return err
+}
+
+// sizeTable measures random writes of 4 KiB over a growing part of the large volume, and how long a start takes when a
+// node is killed after such writes.
+func (b *bench) sizeTable(ctx context.Context) (string, error) {
+	if err := b.setUpLarge(ctx); err != nil {
 		return "", err
 	}
 	sizes := []int64{1, b.largeGiB / 4, b.largeGiB}
 	runs := make([][]*lab.Result, len(sizes))
 	for range b.rounds {
 		for i, gib := range sizes {
-			r, err := b.overwriteLarge(ctx, c, gib, b.runtime, sizeRuntimes*b.runtime)
+			r, err := b.overwriteLarge(ctx, gib, b.runtime, sizeRuntimes*b.runtime)
 			if err != nil {
 				return "", err
 			}
@@ -72,7 +75,7 @@ func (b *bench) sizeTable(ctx context.Context) (_ string, err error) {
 			costs = append(costs, r.CPU.TargetUS/runs[0][round].CPU.TargetUS)
 		}
 		slices.Sort(costs)
-		starts, err := b.startsAfterKills(ctx, c, gib)
+		starts, err := b.startsAfterKills(ctx, gib)
 		if err != nil {
 			return "", err
 		}
@@ -84,22 +87,22 @@ func (b *bench) sizeTable(ctx context.Context) (_ string, err error) {
 }
 
 // writeLarge writes to the first gib GiB of the large volume, through its owner.
-func (b *bench) writeLarge(ctx context.Context, c *lab.Cluster, gib int64, args ...string) (*lab.Result, error) {
-	return b.loadOwner(ctx, c, gib<<30, append(args, "--compress", sizeZeros)...)
+func (b *bench) writeLarge(ctx context.Context, gib int64, args ...string) (*lab.Result, error) {
+	return b.loadOwner(ctx, b.cluster, gib<<30, append(args, "--compress", sizeZeros)...)
 }
 
-func (b *bench) overwriteLarge(ctx context.Context, c *lab.Cluster, gib int64,
-	ramp, runtime time.Duration) (*lab.Result, error) {
-	return b.writeLarge(ctx, c, gib, "--rw", "randwrite", "--iodepth", "32", "--ramp", lab.Seconds(ramp), "--runtime",
+func (b *bench) overwriteLarge(ctx context.Context, gib int64, ramp, runtime time.Duration) (*lab.Result, error) {
+	return b.writeLarge(ctx, gib, "--rw", "randwrite", "--iodepth", "32", "--ramp", lab.Seconds(ramp), "--runtime",
 		lab.Seconds(runtime))
 }
 
 // startsAfterKills kills the node that does not own the volume after random writes, once in each round, and returns how
 // soon its portal was open again, in ascending order. The writes last longer each time, so that the logs differ.
-func (b *bench) startsAfterKills(ctx context.Context, c *lab.Cluster, gib int64) (took []time.Duration, err error) {
+func (b *bench) startsAfterKills(ctx context.Context, gib int64) (took []time.Duration, err error) {
+	c := b.cluster
 	for round := range b.rounds {
 		part := time.Duration(round+1) * sizeRuntimes * b.runtime / time.Duration(b.rounds)
-		if _, err := b.overwriteLarge(ctx, c, gib, 0, part); err != nil {
+		if _, err := b.overwriteLarge(ctx, gib, 0, part); err != nil {
 			return nil, err
 		}
 		v, err := c.Volume(ctx, volumeName)

@@ -3,8 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"io"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -117,22 +115,7 @@ func committed(ctx context.Context, url string) (commits, ops float64, err error
 	if url == "" {
 		return 0, 0, nil
 	}
-	q, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
-	if err != nil {
-		return 0, 0, err
-	}
-	a, err := http.DefaultClient.Do(q)
-	if err != nil {
-		return 0, 0, err
-	}
-	defer a.Body.Close()
-	text, err := io.ReadAll(a.Body)
-	if err != nil {
-		return 0, 0, err
-	}
-	_, histogram, _ := strings.Cut(string(text), "\ntwinsan_log_commit_ops_sum ")
-	if _, err := fmt.Sscanf(histogram, "%g\ntwinsan_log_commit_ops_count %g", &ops, &commits); err != nil {
-		return 0, 0, fmt.Errorf("%s: twinsan_log_commit_ops: %w", url, err)
-	}
-	return commits, ops, nil
+	err = scrape(ctx, url, map[string]*float64{
+		"twinsan_log_commit_ops_count": &commits, "twinsan_log_commit_ops_sum": &ops})
+	return commits, ops, err
 }
