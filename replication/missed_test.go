@@ -146,34 +146,35 @@ func (b *bench) listing(size uint64) (nodes []*testNode, start func(id NodeID, f
 	}
 }
 
-// askedPool calls a function once, when a resync of its node asks which chunks have changed. The live stream to the
-// replica is open by then, and no missed block is sent yet.
-type askedPool struct {
+// wrappedPool puts a double around each copy of a pool.
+type wrappedPool struct {
 	Pool
-	then *atomic.Pointer[func()]
+	wrap func(Copy) Copy
 }
 
-func (b *bench) asked(node NodeID) *atomic.Pointer[func()] {
-	then := &atomic.Pointer[func()]{}
-	b.wrap = func(id NodeID, p Pool) Pool {
-		if id == node {
-			return askedPool{p, then}
-		}
-		return p
-	}
-	return then
-}
-
-func (p askedPool) Copy(id vol.ID) Copy {
+func (p wrappedPool) Copy(id vol.ID) Copy {
 	if c := p.Pool.Copy(id); c != nil {
-		return askedCopy{c, p.then}
+		return p.wrap(c)
 	}
 	return nil
 }
 
-func (p askedPool) CreateCopy(ctx context.Context, id vol.ID, blocks uint64, replica ReplicaID) (Copy, error) {
+func (p wrappedPool) CreateCopy(ctx context.Context, id vol.ID, blocks uint64, replica ReplicaID) (Copy, error) {
 	c, err := p.Pool.CreateCopy(ctx, id, blocks, replica)
-	return askedCopy{c, p.then}, err
+	return p.wrap(c), err
+}
+
+// asked has a function called once, when a resync of a node asks which chunks have changed. The live stream to the
+// replica is open by then, and no missed block is sent yet.
+func (b *bench) asked(node NodeID) *atomic.Pointer[func()] {
+	then := &atomic.Pointer[func()]{}
+	b.wrap = func(id NodeID, p Pool) Pool {
+		if id == node {
+			return wrappedPool{p, func(c Copy) Copy { return askedCopy{c, then} }}
+		}
+		return p
+	}
+	return then
 }
 
 type askedCopy struct {
@@ -186,6 +187,36 @@ func (c askedCopy) ChangedChunks(ctx context.Context, since vol.Seq) ([]uint32, 
 		(*f)()
 	}
 	return c.Copy.ChangedChunks(ctx, since)
+}
+
+// expectingCopy counts the blocks that it is told to expect.
+type expectingCopy struct {
+	Copy
+	blocks *atomic.Int64
+}
+
+func (c expectingCopy) Expect(blocks []vol.BlockNo) { c.blocks.Add(int64(len(blocks))) }
+
+// TestMissedAreExpected: both nodes name the missed blocks to their stores, which then read their pages side by side.
+func TestMissedAreExpected(t *testing.T) {
+	t.Parallel()
+	const missed = 10
+	var expected [3]atomic.Int64
+	b := newBench(t)
+	b.wrap = func(id NodeID, p Pool) Pool {
+		return wrappedPool{p, func(c Copy) Copy { return expectingCopy{c, &expected[id]} }}
+	}
+	nodes, start, leave := b.listing(16 << 20)
+	leave(2)
+	for i := range missed {
+		nodes[1].write(t, uint64(i)<<20, pattern(uint64(1+i), 4096))
+	}
+	start(2, false)
+	b.inSync(1, 2)
+	if owner, replica := expected[1].Load(), expected[2].Load(); owner < missed || replica < missed {
+		t.Errorf("of %d blocks the owner expected %d, the replica %d", missed, owner, replica)
+	}
+	b.equal()
 }
 
 // TestMissedVersions (Y1, Y11): while a replica is away, blocks are written, a snapshot is taken, and the blocks are
