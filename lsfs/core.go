@@ -108,6 +108,9 @@ func (c core) entry(b BID, e *format.Entry, f func()) (alive bool, err error) {
 	}
 }
 
+// pagesMissing says whether some page of metadata is not in RAM.
+func (c core) pagesMissing() bool { return c.pg.AnyMissing() }
+
 // fetchEntries reads the pages with the entries of these identities side by side. It only saves time.
 func (c core) fetchEntries(list []BID) {
 	c.fetchPages(len(list), func(i int) (missing uint32) {

@@ -68,7 +68,7 @@ func (s *state) prefetchSome(ops []*Op, bids *allotter) {
 // fetchMissing is prefetch for goroutines without the committing role, and holds nothing. It reads pages level by
 // level. walk runs under the read lock, and appends the pages that it lacks.
 func (s *state) fetchMissing(walk func(missing []uint32) []uint32) {
-	if s.pg.ResidentPages() == s.pg.Pages() {
+	if !s.pg.AnyMissing() {
 		return // the caller's own walks would only be made twice
 	}
 	var missing []uint32

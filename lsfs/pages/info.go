@@ -80,6 +80,9 @@ func (pg *Pager) DirtyPages() int64 { return pg.nDirty.Load() }
 // ResidentPages counts the pages in RAM.
 func (pg *Pager) ResidentPages() int64 { return pg.nUsed.Load() }
 
+// AnyMissing says whether some page is not in RAM.
+func (pg *Pager) AnyMissing() bool { return pg.nUsed.Load() < pg.nAlive.Load() }
+
 // EntryPages counts the pages of identities.
 func (pg *Pager) EntryPages() int64 { return pg.nEntries.Load() }
 
