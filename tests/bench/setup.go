@@ -231,6 +231,10 @@ func (b *bench) loadOwner(ctx context.Context, c *lab.Cluster, bytes int64, args
 	if err != nil {
 		return nil, err
 	}
-	return lab.RunLoad(ctx, b.iscsiload, append(args, "--size", fmt.Sprint(bytes), "--pid", nodePIDs(c),
+	r, err := lab.RunLoad(ctx, b.iscsiload, append(args, "--size", fmt.Sprint(bytes), "--pid", nodePIDs(c),
 		c.URL(v.Owner, v.LUN))...)
+	if err != nil { // the logs go with the cluster
+		return nil, fmt.Errorf("%w\n%s\n%s", err, strings.Join(c.Panics(), "\n"), c.Logs(30))
+	}
+	return r, nil
 }
