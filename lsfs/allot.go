@@ -106,8 +106,8 @@ func (s *allotter) allotNear(t pages.Tree, i uint64) (BID, error) {
 	}
 }
 
-// expect collects the missing pages at which allotNear will look for an operation. Without snapshots and clones it looks
-// only at those of the old identities, which the operation needs anyway. The caller has Store.mu.
+// expect collects the missing pages at which allotNear will look for an operation. Without snapshots and clones it
+// looks only at those of the old identities, which the operation needs anyway. The caller has Store.mu.
 func (s *allotter) expect(t pages.Tree, op *Op) {
 	if len(op.Blocks) <= nearMost && s.keeps() && s.pg.AnyMissing() {
 		s.near(t, uint64(op.Start))

@@ -106,8 +106,8 @@ func (x *snapped) mustWaitAtMost(most int, what string, work func()) {
 	}
 }
 
-// TestSnapshotPagesAreReadTogether: what a snapshot costs takes fewer rounds of reads than the map has leaves. The time is
-// simulated.
+// TestSnapshotPagesAreReadTogether: the work that a snapshot causes takes fewer rounds of reads than the map has
+// leaves. The time is simulated.
 func TestSnapshotPagesAreReadTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x := newSnapped(t, 64, 8192)
