@@ -85,9 +85,9 @@ func (pg *Pager) readMany(m *many, ids []uint32, hold bool) (all bool) {
 	return all && len(m.got) == wanted
 }
 
-// Peek calls use for the identity pages of slots [low, end) of a tree, in any order; they are at most manyMax. It
-// reads missing ones past the frames, which are left to pages in use, and skips those that are damaged. Their content
-// may be out of date when use gets it. Peek takes the lock itself; for a resident page use runs under it.
+// Peek calls use for the identity pages of slots [low, end) of a tree, in any order; they are at most manyMax. It reads
+// missing pages into its own buffer, so it evicts no page for them, and skips damaged ones. A page that it has read may
+// be out of date when use gets it. Peek takes the lock itself; for a resident page use runs under it.
 func (pg *Pager) Peek(t *Tree, low, end uint64, use func(first uint64, page []byte)) (err error) {
 	m := pg.fetcher()
 	defer func() { pg.fetchers <- m }()
