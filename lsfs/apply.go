@@ -54,10 +54,16 @@ func (s *state) apply(r format.Record, held bool, from uint64, cut func(done uin
 
 // require makes the pages that a record needs resident and holds them.
 func (s *state) require(r format.Record) error {
+	return s.requirePages(func() error { return s.scan(r) })
+}
+
+// requirePages reads and holds the pages that scan collects in needs, until it misses none. scan runs under the read
+// lock.
+func (s *state) requirePages(scan func() error) error {
 	for {
 		s.needs.Reset()
 		s.mu.RLock()
-		err := s.scan(r)
+		err := scan()
 		s.mu.RUnlock()
 		if err != nil || len(s.needs.Missing) == 0 {
 			return err

@@ -93,18 +93,10 @@ func (c *clone) at(a uint64) uint64 { return a - c.start + c.source }
 
 // requireClone makes the pages of a slice resident and holds them.
 func (s *state) requireClone(c *clone, from, to uint64) error {
-	for {
-		s.needs.Reset()
-		s.mu.RLock()
+	return s.requirePages(func() error {
 		s.scanClone(c, from, to)
-		s.mu.RUnlock()
-		if len(s.needs.Missing) == 0 {
-			return nil
-		}
-		if err := s.gaps.read(s.needs.Missing); err != nil {
-			return err
-		}
-	}
+		return nil
+	})
 }
 
 // scanClone holds the resident pages of a slice and collects the missing ones. It asks for more than the current

@@ -8,36 +8,23 @@ import "github.com/twinsan/twinsan/lsfs/format"
 func (s *state) requireShed(v *Volume, budget uint64) error {
 	defer s.gaps.tolerate()()
 	var w shedScan
-	err := s.requireRound(func() {
+	s.nextRound()
+	err := s.requirePages(func() error {
 		if w = s.scanShed(v, budget); w.missing != 0 {
 			s.needs.Add(w.missing)
 		}
+		return nil
 	})
 	for i := 0; i < len(w.leaves) && err == nil; i++ {
-		err = s.requireRound(func() {
+		s.nextRound()
+		err = s.requirePages(func() error {
 			if !s.gaps.has(w.leaves[i]) {
 				s.scanWords(w.leaves[i], 0, format.WordsPerPage, true)
 			}
+			return nil
 		})
 	}
 	return err
-}
-
-// requireRound begins a round, and reads pages until scan misses none. scan runs under the read lock.
-func (s *state) requireRound(scan func()) error {
-	s.nextRound()
-	for {
-		s.needs.Reset()
-		s.mu.RLock()
-		scan()
-		s.mu.RUnlock()
-		if len(s.needs.Missing) == 0 {
-			return nil
-		}
-		if err := s.gaps.read(s.needs.Missing); err != nil {
-			return err
-		}
-	}
 }
 
 // fetchShed reads the pages of the next slice of at most so many leaves side by side, and without the committing role.

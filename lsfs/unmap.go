@@ -112,19 +112,11 @@ func (s *state) nextSlice(i, end, count uint64) uint64 {
 
 // requireUnmap makes the pages of a slice resident and holds them.
 func (s *state) requireUnmap(v *Volume, from, to uint64) error {
-	for {
-		s.needs.Reset()
-		s.mu.RLock()
+	return s.requirePages(func() error {
 		s.scanRange(v, from, to, uint32(s.portions.unmap/format.WordsPerPage))
 		s.scanVersions(v, format.OpHead{Start: from, Count: uint32(to - from)})
-		s.mu.RUnlock()
-		if len(s.needs.Missing) == 0 {
-			return nil
-		}
-		if err := s.gaps.read(s.needs.Missing); err != nil {
-			return err
-		}
-	}
+		return nil
+	})
 }
 
 // stampMapped sets the version of the chunks in which an unmap of [start, end) will remove blocks. It is called
