@@ -3,10 +3,7 @@ package main
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
-	"net/http"
 	"os"
 	"slices"
 	"strings"
@@ -135,26 +132,12 @@ func (b *bench) saveProfile(ctx context.Context, r row, l *lab.Load) error {
 		}
 	}
 	seconds := max(1, int(b.runtime/time.Second)-2)
-	q, err := http.NewRequestWithContext(ctx, http.MethodGet,
-		fmt.Sprintf("http://127.0.0.1:%d/debug/pprof/profile?seconds=%d", port, seconds), nil)
+	profile, err := get(ctx, fmt.Sprintf("http://127.0.0.1:%d/debug/pprof/profile?seconds=%d", port, seconds))
 	if err != nil {
 		return err
-	}
-	a, err := http.DefaultClient.Do(q)
-	if err != nil {
-		return err
-	}
-	defer a.Body.Close()
-	if a.StatusCode != http.StatusOK {
-		return fmt.Errorf("profile: %s", a.Status)
 	}
 	plain := strings.NewReplacer(" ", "-", ",", "", "%", "percent").Replace(r.name())
 	name := fmt.Sprintf("%s-%s-depth%d-x%d.pprof", b.out, plain, r.depth, r.sessions)
-	f, err := os.Create(name)
-	if err != nil {
-		return err
-	}
-	_, err = io.Copy(f, a.Body)
 	b.say("profile: go tool pprof -top %s", name)
-	return errors.Join(err, f.Close())
+	return os.WriteFile(name, profile, 0o644)
 }

@@ -8,18 +8,26 @@ import (
 	"strings"
 )
 
-// scrape reads metrics without labels from a node, each into the place that values has for its name.
-func scrape(ctx context.Context, url string, values map[string]*float64) error {
+// get returns the body of a node's answer to an HTTP request.
+func get(ctx context.Context, url string) ([]byte, error) {
 	q, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	a, err := http.DefaultClient.Do(q)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer a.Body.Close()
-	text, err := io.ReadAll(a.Body)
+	if a.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("%s: %s", url, a.Status)
+	}
+	return io.ReadAll(a.Body)
+}
+
+// scrape reads metrics without labels from a node, each into the place that values has for its name.
+func scrape(ctx context.Context, url string, values map[string]*float64) error {
+	text, err := get(ctx, url)
 	if err != nil {
 		return err
 	}
