@@ -16,43 +16,31 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// meddled is a pool with a hook after a resync has read blocks of a chunk, and one before the
-// replica stores them.
+// meddled is a pool with a hook before a replica stores blocks.
 type meddled struct {
 	Pool
-	read   func(start vol.BlockNo, n int)
 	append func(op *lsfs.Op)
 }
 
-func (p *meddled) Append(op *lsfs.Op) {
+func (p meddled) Append(op *lsfs.Op) {
 	p.append(op)
 	p.Pool.Append(op)
 }
 
+// afterReads has a hook called whenever a resync has read blocks of a chunk from a pool.
+func afterReads(p Pool, read func(start vol.BlockNo, n int)) Pool {
+	return wrappedPool{p, func(c Copy) Copy { return meddledCopy{c, read} }}
+}
+
 type meddledCopy struct {
 	Copy
-	p *meddled
-}
-
-func (p *meddled) Copy(id vol.ID) Copy {
-	if c := p.Pool.Copy(id); c != nil {
-		return meddledCopy{c, p}
-	}
-	return nil
-}
-
-func (p *meddled) CreateCopy(ctx context.Context, id vol.ID, blocks uint64, replica ReplicaID) (Copy, error) {
-	c, err := p.Pool.CreateCopy(ctx, id, blocks, replica)
-	if err != nil {
-		return nil, err
-	}
-	return meddledCopy{c, p}, nil
+	read func(start vol.BlockNo, n int)
 }
 
 func (c meddledCopy) ReadChosen(ctx context.Context, start vol.BlockNo, index []uint32, dst []dedup.Block,
 	buf []byte) error {
 	err := c.Copy.ReadChosen(ctx, start, index, dst, buf)
-	c.p.read(start, len(dst))
+	c.read(start, len(dst))
 	return err
 }
 
@@ -102,9 +90,9 @@ func TestWriteAfterSurvey(t *testing.T) {
 	}
 	b.wrap = func(id NodeID, p Pool) Pool {
 		if id == 1 {
-			return &meddled{p, hook, func(*lsfs.Op) {}}
+			return afterReads(p, hook)
 		}
-		return &meddled{p, func(vol.BlockNo, int) {}, held}
+		return meddled{p, held}
 	}
 	a = b.start(1)
 	b.create(chunks<<20, 1)
@@ -143,7 +131,7 @@ func TestGapOfNothing(t *testing.T) {
 	var a *testNode
 	var asked atomic.Bool
 	b.wrap = func(id NodeID, p Pool) Pool {
-		return &meddled{p, func(vol.BlockNo, int) {
+		return afterReads(p, func(vol.BlockNo, int) {
 			v := a.Volume(1)
 			v.mu.Lock()
 			s, next, local := v.owner.syncing[2], v.next, v.local
@@ -160,7 +148,7 @@ func TestGapOfNothing(t *testing.T) {
 			if s.ctx.Err() == nil {
 				t.Error("a resync goes on although an operation is missing")
 			}
-		}, func(*lsfs.Op) {}}
+		})
 	}
 	a = b.start(1)
 	b.create(1<<20, 1)

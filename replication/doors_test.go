@@ -213,24 +213,7 @@ func TestDoorMissesChange(t *testing.T) {
 	<-nodes[3].dropped
 }
 
-// metaPool has a barrier before a copy notes the position from which it takes the stream.
-type metaPool struct {
-	Pool
-	position *barrier
-}
-
-func (p metaPool) Copy(id vol.ID) Copy {
-	if c := p.Pool.Copy(id); c != nil {
-		return metaCopy{c, p.position}
-	}
-	return nil
-}
-
-func (p metaPool) CreateCopy(ctx context.Context, id vol.ID, blocks uint64, replica ReplicaID) (Copy, error) {
-	_, err := p.Pool.CreateCopy(ctx, id, blocks, replica)
-	return p.Copy(id), err
-}
-
+// metaCopy has a barrier before it notes the position from which it takes the stream.
 type metaCopy struct {
 	Copy
 	position *barrier
@@ -250,7 +233,7 @@ func TestDoorStateWhileStreamBegins(t *testing.T) {
 	position := newBarrier()
 	b, nodes, doors := doorwayOn(t, calm, func(id NodeID, p Pool) Pool {
 		if id == 3 {
-			return metaPool{p, position}
+			return wrappedPool{p, func(c Copy) Copy { return metaCopy{c, position} }}
 		}
 		return p
 	})

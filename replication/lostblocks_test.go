@@ -28,19 +28,10 @@ type rottenCopy struct {
 	p *rotten
 }
 
-func (p *rotten) Copy(id vol.ID) Copy {
-	if c := p.Pool.Copy(id); c != nil {
-		return rottenCopy{c, p}
-	}
-	return nil
-}
-
-func (p *rotten) CreateCopy(ctx context.Context, id vol.ID, blocks uint64, replica ReplicaID) (Copy, error) {
-	c, err := p.Pool.CreateCopy(ctx, id, blocks, replica)
-	if err != nil {
-		return nil, err
-	}
-	return rottenCopy{c, p}, nil
+// around makes p the double of a pool.
+func (p *rotten) around(pool Pool) Pool {
+	p.Pool = wrappedPool{pool, func(c Copy) Copy { return rottenCopy{c, p} }}
+	return p
 }
 
 func (p *rotten) Append(op *lsfs.Op) {
@@ -112,8 +103,7 @@ func TestLostBlock(t *testing.T) {
 		if id != 1 {
 			return p
 		}
-		bad.Pool = p
-		return bad
+		return bad.around(p)
 	}
 	a := b.start(1)
 	c := b.startOn(2, path, true)
@@ -159,8 +149,7 @@ func TestResyncWithoutRoomForRepairs(t *testing.T) {
 		if id != 1 {
 			return p
 		}
-		bad.Pool = p
-		return bad
+		return bad.around(p)
 	}
 	a, _, c := b.start(1), b.start(2), b.start(3)
 	const size = 8 << 20

@@ -102,8 +102,7 @@ func TestMissedUnreadable(t *testing.T) {
 		if id != 1 {
 			return p
 		}
-		bad.Pool = p
-		return bad
+		return bad.around(p)
 	}
 	nodes, start, leave := b.listing(size)
 	leave(2)
@@ -144,24 +143,6 @@ func (b *bench) listing(size uint64) (nodes []*testNode, start func(id NodeID, f
 		stays.Ended(gone, last)
 		b.inSync(3 - gone)
 	}
-}
-
-// wrappedPool puts a double around each copy of a pool.
-type wrappedPool struct {
-	Pool
-	wrap func(Copy) Copy
-}
-
-func (p wrappedPool) Copy(id vol.ID) Copy {
-	if c := p.Pool.Copy(id); c != nil {
-		return p.wrap(c)
-	}
-	return nil
-}
-
-func (p wrappedPool) CreateCopy(ctx context.Context, id vol.ID, blocks uint64, replica ReplicaID) (Copy, error) {
-	c, err := p.Pool.CreateCopy(ctx, id, blocks, replica)
-	return p.wrap(c), err
 }
 
 // asked has a function called once, when a resync of a node asks which chunks have changed. The live stream to the

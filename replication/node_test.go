@@ -277,11 +277,12 @@ func (b *bench) startWith(id NodeID, c lsfs.Config) *testNode {
 	inc := b.inc
 	b.addrs[id] = ln.Addr().String()
 	b.mu.Unlock()
-	n := &testNode{store: store, faults: &faulty{Pool: Local(store)}, listener: ln, quit: make(chan struct{}),
-		dropped: make(chan string, 100)}
+	pool := Local(store)
 	if b.wrap != nil {
-		n.faults.Pool = b.wrap(id, n.faults.Pool)
+		pool = b.wrap(id, pool)
 	}
+	n := &testNode{store: store, faults: newFaulty(pool), listener: ln, quit: make(chan struct{}),
+		dropped: make(chan string, 100)}
 	log := slog.New(slog.DiscardHandler)
 	if testing.Verbose() {
 		log = slog.New(slog.NewTextHandler(b.t.Output(), nil)).With("node", id)
@@ -367,19 +368,10 @@ type faulty struct {
 	broken atomic.Pointer[lsfs.CorruptError] // the error of each change of a map
 }
 
-func (f *faulty) Copy(id vol.ID) Copy {
-	if c := f.Pool.Copy(id); c != nil {
-		return sealedCopy{c, f}
-	}
-	return nil
-}
-
-func (f *faulty) CreateCopy(ctx context.Context, id vol.ID, blocks uint64, replica ReplicaID) (Copy, error) {
-	c, err := f.Pool.CreateCopy(ctx, id, blocks, replica)
-	if err != nil {
-		return nil, err
-	}
-	return sealedCopy{c, f}, nil
+func newFaulty(p Pool) *faulty {
+	f := &faulty{}
+	f.Pool = wrappedPool{p, func(c Copy) Copy { return sealedCopy{c, f} }}
+	return f
 }
 
 type sealedCopy struct {

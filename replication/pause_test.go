@@ -462,30 +462,17 @@ func TestOwnDiskKeepsContent(t *testing.T) {
 	}
 }
 
-// unread is a pool whose copies cannot be looked into until the end.
-type unread struct {
-	Pool
+// unreadCopy cannot be looked into until the end.
+type unreadCopy struct {
+	Copy
 	armed, still *atomic.Bool
 	end          chan struct{}
 }
 
-type unreadCopy struct {
-	Copy
-	p unread
-}
-
-func (p unread) CreateCopy(ctx context.Context, id vol.ID, blocks uint64, replica ReplicaID) (Copy, error) {
-	c, err := p.Pool.CreateCopy(ctx, id, blocks, replica)
-	if err != nil {
-		return nil, err
-	}
-	return unreadCopy{c, p}, nil
-}
-
 func (c unreadCopy) Fingerprints(ctx context.Context, start vol.BlockNo, dst []dedup.Fingerprint) error {
-	if c.p.armed.Load() {
-		c.p.still.Store(true)
-		<-c.p.end
+	if c.armed.Load() {
+		c.still.Store(true)
+		<-c.end
 	}
 	return c.Copy.Fingerprints(ctx, start, dst)
 }
@@ -499,7 +486,7 @@ func TestCheckedStandsStill(t *testing.T) {
 	end := make(chan struct{})
 	b.wrap = func(id NodeID, p Pool) Pool {
 		if id == 2 {
-			return unread{p, &armed, &still, end}
+			return wrappedPool{p, func(c Copy) Copy { return unreadCopy{c, &armed, &still, end} }}
 		}
 		return p
 	}

@@ -77,11 +77,8 @@ func (b *bench) outgrow(a, c *testNode) {
 	})
 }
 
-// shrunkPool has copies whose growth waits at a barrier.
-type shrunkPool struct {
-	Pool
-	grow *barrier
-}
+// shrunkPool has copies that must grow after a rollback.
+type shrunkPool struct{ Pool }
 
 // Append has a copy that is rolled back get the snapshot's size for a while, as where blocks behind the
 // snapshot's end are still being given back.
@@ -92,21 +89,7 @@ func (p shrunkPool) Append(op *lsfs.Op) {
 	p.Pool.Append(op)
 }
 
-func (p shrunkPool) Copy(id vol.ID) Copy {
-	if c := p.Pool.Copy(id); c != nil {
-		return shrunkCopy{c, p.grow}
-	}
-	return nil
-}
-
-func (p shrunkPool) CreateCopy(ctx context.Context, id vol.ID, blocks uint64, r ReplicaID) (Copy, error) {
-	c, err := p.Pool.CreateCopy(ctx, id, blocks, r)
-	if err != nil {
-		return nil, err
-	}
-	return shrunkCopy{c, p.grow}, nil
-}
-
+// shrunkCopy waits at a barrier before it grows.
 type shrunkCopy struct {
 	Copy
 	grow *barrier
@@ -122,7 +105,7 @@ func (b *bench) shrinkOnOne() *barrier {
 	grow := newBarrier()
 	b.wrap = func(id NodeID, p Pool) Pool {
 		if id == 1 {
-			return shrunkPool{p, grow}
+			return shrunkPool{wrappedPool{p, func(c Copy) Copy { return shrunkCopy{c, grow} }}}
 		}
 		return p
 	}

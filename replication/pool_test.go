@@ -1,0 +1,28 @@
+package replication
+
+import (
+	"context"
+
+	"github.com/twinsan/twinsan/vol"
+)
+
+// wrappedPool puts a double around each copy of a pool.
+type wrappedPool struct {
+	Pool
+	wrap func(Copy) Copy
+}
+
+func (p wrappedPool) Copy(id vol.ID) Copy {
+	if c := p.Pool.Copy(id); c != nil {
+		return p.wrap(c)
+	}
+	return nil
+}
+
+func (p wrappedPool) CreateCopy(ctx context.Context, id vol.ID, blocks uint64, replica ReplicaID) (Copy, error) {
+	c, err := p.Pool.CreateCopy(ctx, id, blocks, replica)
+	if err != nil {
+		return nil, err
+	}
+	return p.wrap(c), nil
+}
