@@ -24,6 +24,20 @@ func (pg *Pager) FaultAll(ids []uint32, hold bool) error {
 	return nil
 }
 
+// FaultInHalves is FaultAll for a start, and holds no page. Two readers share a long list, so that the device works for
+// one while the other checks and copies its pages. A third would not find room in the ring of the read pool.
+func (pg *Pager) FaultInHalves(ids []uint32) error {
+	slices.Sort(ids)
+	if ids = slices.Compact(ids); manyMax < len(ids) {
+		half, second := len(ids)/2, make(chan bool)
+		go func() { second <- pg.Fetch(ids[half:]) }()
+		if first := pg.Fetch(ids[:half]); <-second && first {
+			return nil
+		}
+	}
+	return pg.FaultAll(ids, false)
+}
+
 // Fetch reads pages that will be needed in a moment, and says whether it got all of them. It only saves time, and holds
 // no page. An unreadable page stays missing: Fault reports the error. Any goroutine may call Fetch. It sorts and
 // compacts ids, and takes the lock itself.

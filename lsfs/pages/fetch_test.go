@@ -4,7 +4,9 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 
+	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/format"
 )
 
@@ -68,6 +70,43 @@ func TestBadSectorInAGap(t *testing.T) {
 	ids := []uint32{w.leaves[1], w.leaves[3]}
 	if err := w.FaultAll(ids, true); err != nil || slices.ContainsFunc(ids, w.Missing) {
 		t.Errorf("%d pages are in RAM: %v", w.ResidentPages(), err)
+	}
+}
+
+// together is a disk on which a batch of reads waits for a second one.
+type together struct {
+	*inRuns
+	meet chan struct{}
+}
+
+func (d together) ReadBatch(batch []*device.Read) {
+	select {
+	case d.meet <- struct{}{}:
+	case <-d.meet:
+	}
+	d.inRuns.ReadBatch(batch)
+}
+
+// TestHalvesAreReadTogether: with one reader, all goroutines of the test would wait for ever.
+func TestHalvesAreReadTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWritten(t, 2*manyMax)
+		w.disks = together{w.disk, make(chan struct{})}
+		if err := w.FaultInHalves(slices.Concat(w.leaves, w.leaves)); err != nil ||
+			slices.ContainsFunc(w.leaves, w.Missing) {
+			t.Errorf("%d of %d pages are in RAM: %v", w.ResidentPages()-1, len(w.leaves), err)
+		}
+	})
+}
+
+// TestHalvesReportDamage: a damaged page is an error, whichever reader has met it.
+func TestHalvesReportDamage(t *testing.T) {
+	for _, damaged := range []int{1, 2*manyMax - 1} {
+		w := newWritten(t, 2*manyMax)
+		w.disk.pages[w.Entry(w.leaves[damaged]).Addr][100] ^= 1
+		if err := w.FaultInHalves(w.leaves); err == nil || w.Resident(w.leaves[damaged]) {
+			t.Errorf("leaf %d is in RAM, or there is no error: %v", damaged, err)
+		}
 	}
 }
 

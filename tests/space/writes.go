@@ -101,7 +101,7 @@ func (c *overwriting) config(d *sparse) lsfs.Config {
 		CheckpointInterval: 30 * time.Second / time.Duration(c.scale),
 		OpenDevice: func(path string) (device.Device, error) {
 			file, err := device.Open(path, device.Options{})
-			d.Device = file
+			d.Metered = device.Meter(file)
 			return d, err
 		}}
 }
@@ -224,9 +224,9 @@ const (
 )
 
 // sparse is a device that counts what is written to it, by kind. Pages of zeros take no room and no I/O, so that the
-// blocks of a large pool need no large disk.
+// blocks of a large pool need no large disk. Reads go through io_uring, like those of a node.
 type sparse struct {
-	device.Device
+	*device.Metered
 	bytes [wroteKinds]atomic.Int64
 	ended atomic.Bool // the power is gone: writes are dropped
 	bulk  atomic.Bool // commits of the log are dropped, and so are flushes
@@ -253,7 +253,7 @@ func (d *sparse) WriteAt(p []byte, off int64) error {
 			n += format.PageSize
 		}
 		if n > 0 {
-			if err := d.Device.WriteAt(p[:n], off); err != nil {
+			if err := d.Metered.WriteAt(p[:n], off); err != nil {
 				return err
 			}
 		}
@@ -267,8 +267,18 @@ func (d *sparse) Flush() error {
 	if d.bulk.Load() {
 		return nil
 	}
-	return d.Device.Flush()
+	return d.Metered.Flush()
 }
+
+func (d *sparse) WriteThrough(p []byte, off int64) error {
+	if err := d.WriteAt(p, off); err != nil {
+		return err
+	}
+	return d.Flush()
+}
+
+// Holes denies them: the store would fill them with zeros, which a disk does not need.
+func (*sparse) Holes(_, _ int64) bool { return false }
 
 // changes says whether a page has to be written, and notes that it is.
 func (d *sparse) changes(page []byte, off int64) bool {
