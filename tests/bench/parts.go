@@ -25,7 +25,8 @@ const (
 	partSize   = 1 << 30 // of each file
 	mixedBytes = 64 << 10
 	mixedDepth = 16
-	mixedReads = 70 // percent
+	mixedReads = 70      // percent
+	longBytes  = 4 << 20 // like the longest commits of a node
 	echoBytes  = 64
 )
 
@@ -79,13 +80,18 @@ func (b *bench) partTable(ctx context.Context) (string, error) {
 	} {
 		fmt.Fprintf(&t, "| %s | %d |\n", row.name, row.took.Microseconds())
 	}
-	fmt.Fprintf(&t, "\n| 64K random, %d %% reads, %d at once | IOPS |\n|---|--:|\n", mixedReads, mixedDepth)
-	for n, name := range []string{"one copy", "two copies"} {
-		rate, err := mixedRate(copies[:n+1], b.runtime)
+	fmt.Fprintf(&t, "\n| copies | 64K random, %d %% reads, %d at once, IOPS "+
+		"| durable writes of %d MiB in order, MiB/s |\n|--:|--:|--:|\n", mixedReads, mixedDepth, longBytes>>20)
+	for n := 1; n <= len(copies); n++ {
+		mixed, err := mixedRate(copies[:n], b.runtime)
 		if err != nil {
 			return "", err
 		}
-		fmt.Fprintf(&t, "| %s | %.0f |\n", name, rate)
+		long, err := longRate(copies[:n], b.runtime)
+		if err != nil {
+			return "", err
+		}
+		fmt.Fprintf(&t, "| %d | %.0f | %.0f |\n", n, mixed, long)
 	}
 	return t.String(), nil
 }
@@ -160,6 +166,20 @@ func mixedRate(copies []*device.Metered, length time.Duration) (float64, error) 
 	}
 	all.Wait()
 	return float64(done.Load()) / time.Since(began).Seconds(), errors.Join(failed...)
+}
+
+// longRate is the MiB that become durable on all copies in a second, by long writes in order.
+func longRate(copies []*device.Metered, length time.Duration) (float64, error) {
+	buf := device.AlignedBuffer(longBytes)
+	defer device.FreeAligned(buf)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(buf) // a virtual disk may skip zeros
+	began, written := time.Now(), int64(0)
+	for ; time.Since(began) < length; written += longBytes {
+		if err := durable(copies, buf, written%partSize); err != nil {
+			return 0, err
+		}
+	}
+	return float64(written>>20) / time.Since(began).Seconds(), nil
 }
 
 // roundTrip is the mean time until another process has answered a short message over loopback.
