@@ -140,7 +140,8 @@ func (s *state) prefetchRecords(all [][]byte) {
 			}
 		}
 		s.ways.walk(&s.needs, s.identities)
-		s.needs.Missing = slices.DeleteFunc(s.needs.Missing, s.gaps.has)
+		slices.Sort(s.needs.Missing) // many ways lack the same page, which counts once
+		s.needs.Missing = slices.DeleteFunc(slices.Compact(s.needs.Missing), s.gaps.has)
 		s.mu.RUnlock()
 		if len(s.needs.Missing) == 0 || s.pg.Held() > s.pg.Frames()/2 || s.pg.FaultInHalves(s.needs.Missing) != nil {
 			return

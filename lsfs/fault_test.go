@@ -28,15 +28,20 @@ type scattered struct {
 	blocks  []suspect
 }
 
-func newScattered(t *testing.T) *scattered {
-	r := newRig(t, 1, 64<<20)
-	r.cfg.ScrubInterval = -1
+// slowDown makes the rig's disks remote ones for its next start.
+func (r *rig) slowDown() {
 	slow := new(atomic.Bool)
 	slow.Store(true)
 	r.cfg.OpenDevice = func(path string) (device.Device, error) {
 		d, err := r.open(path)
 		return remote{d, slow}, err
 	}
+}
+
+func newScattered(t *testing.T) *scattered {
+	r := newRig(t, 1, 64<<20)
+	r.cfg.ScrubInterval = -1
+	r.slowDown()
 	s := r.start()
 	x := &scattered{T: t, s: s, v: mustCreate(t, s, 1, spread*format.EntriesPerPage), c: newClient(t, s)}
 	for i := range spread * format.EntriesPerPage {

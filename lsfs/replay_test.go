@@ -3,9 +3,12 @@ package lsfs
 import (
 	"bytes"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
+	"github.com/twinsan/twinsan/lsfs/format"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -51,4 +54,42 @@ func TestReplayStaysBounded(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestReplayOfScatteredWrites: a start with few frames reads the pages of many writes together, although all of them
+// lack the same top page at first. The time is simulated.
+func TestReplayOfScatteredWrites(t *testing.T) { synctest.Test(t, replayOfScatteredWrites) }
+
+func replayOfScatteredWrites(t *testing.T) {
+	const leaves = 400
+	r := newRig(t, 1, 64<<20)
+	s := r.start()
+	mustCreate(t, s, 1, leaves*format.WordsPerPage)
+	c := newClient(t, s)
+	for seq := range vol.Seq(2 * leaves) {
+		if seq == leaves {
+			if err := s.checkpoint(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		c.must(c.write(1, seq+1, vol.BlockNo(seq%leaves*format.WordsPerPage), small(uint64(seq+1))))
+	}
+	r = r.crash(devicetest.CrashOptions{})
+	_ = s.Close() // its disks are no longer the pool's
+	r.slowDown()
+	began := time.Now()
+	s = r.start()
+	defer mustClose(t, s)
+	replayed, waits := s.stats.ops.Load(), time.Since(began)/remoteTime
+	if replayed != leaves || waits > leaves/4 {
+		t.Errorf("the start has replayed %d of %d writes, in the time of %d reads", replayed, leaves, waits)
+	}
+	got := make([]byte, dedup.BlockSize)
+	for i := range uint64(leaves) {
+		err := s.Volume(1).Read(t.Context(), i*format.WordsPerPage*dedup.BlockSize, got)
+		if err != nil || !bytes.Equal(got, small(leaves+i+1)) {
+			t.Fatalf("leaf %d does not have its second write: %v", i, err)
+		}
+	}
+	mustCheck(t, s)
 }

@@ -24,11 +24,11 @@ func (pg *Pager) FaultAll(ids []uint32, hold bool) error {
 	return nil
 }
 
-// FaultInHalves is FaultAll for a start, and holds no page. Two readers share a long list, so that the device works for
-// one while the other checks and copies its pages. A third would not find room in the ring of the read pool.
+// FaultInHalves is FaultAll for a start: ids are distinct, and no page is held. Two readers share a long list, so that
+// the device works for one while the other checks and copies its pages. A third would find no room in the ring of the
+// read pool.
 func (pg *Pager) FaultInHalves(ids []uint32) error {
-	slices.Sort(ids)
-	if ids = slices.Compact(ids); manyMax < len(ids) {
+	if manyMax < len(ids) {
 		half, second := len(ids)/2, make(chan bool)
 		go func() { second <- pg.Fetch(ids[half:]) }()
 		if first := pg.Fetch(ids[:half]); <-second && first {

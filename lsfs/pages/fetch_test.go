@@ -92,8 +92,7 @@ func TestHalvesAreReadTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWritten(t, 2*manyMax)
 		w.disks = together{w.disk, make(chan struct{})}
-		if err := w.FaultInHalves(slices.Concat(w.leaves, w.leaves)); err != nil ||
-			slices.ContainsFunc(w.leaves, w.Missing) {
+		if err := w.FaultInHalves(w.leaves); err != nil || slices.ContainsFunc(w.leaves, w.Missing) {
 			t.Errorf("%d of %d pages are in RAM: %v", w.ResidentPages()-1, len(w.leaves), err)
 		}
 	})
