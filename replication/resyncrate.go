@@ -35,6 +35,15 @@ func (n *Node) Resyncs() ResyncState {
 	return ResyncState{int(n.resyncs.active.Load()), waiting, n.throttle.total.Load(), int64(limit)}
 }
 
+// adjustResyncs adjusts the rate of resyncs. It is called with each tick.
+func (n *Node) adjustResyncs(now Instant) {
+	if n.resyncs.active.Load() == 0 {
+		n.throttle.rest(now)
+		return
+	}
+	n.throttle.judge(now, n.resyncs.lone.Load() > 0)
+}
+
 // yield waits until the next chunk may be sent.
 func (n *Node) yield(ctx context.Context) error {
 	for {

@@ -147,6 +147,14 @@ func (t *throttle) judge(at Instant, lone bool) {
 	}
 }
 
+// rest takes the place of judge while no resync runs. It lifts the limit: busy hosts would keep that of the last resync
+// at the floor, and the next one would begin there.
+func (t *throttle) rest(at Instant) {
+	t.mu.Lock()
+	t.rate, t.judged, t.sent = 0, at, 0
+	t.mu.Unlock()
+}
+
 // raise lets a limit grow, but not far beyond the rate in use: an unused allowance would be no limit when one is
 // needed. Called with mu.
 func (t *throttle) raise(times, achieved float64) {

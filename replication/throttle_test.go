@@ -105,6 +105,22 @@ func TestThrottleRecovers(t *testing.T) {
 	}
 }
 
+// The limit of a resync ends with it, however busy hosts are.
+func TestLimitEndsWithResync(t *testing.T) {
+	var n Node
+	at := 100 * second
+	slow := func(float64) time.Duration { return time.Second / 10 }
+	n.resyncs.active.Store(1)
+	drive(&n.throttle, &at, 5*time.Second, 200<<20, slow)
+	if n.adjustResyncs(at); n.Resyncs().LimitBytes != ResyncFloor {
+		t.Fatalf("Y6: the limit is %d MiB/s while hosts wait", n.Resyncs().LimitBytes>>20)
+	}
+	n.resyncs.leave()
+	if n.adjustResyncs(at); n.Resyncs().LimitBytes != 0 {
+		t.Errorf("the next resync begins with a limit of %d MiB/s", n.Resyncs().LimitBytes>>20)
+	}
+}
+
 // A chunk asks the throttle when it has a place: the chunks before them may use the allowance up.
 func TestTakeOffAsksThrottleLast(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

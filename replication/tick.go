@@ -37,7 +37,7 @@ func (n *Node) ticker() {
 			}
 		}
 		n.resyncs.dispatch()
-		n.throttle.judge(now, n.resyncs.lone.Load() > 0)
+		n.adjustResyncs(now)
 		if err := n.pool.Failure(); err != nil {
 			n.storeFailed(err) // M10, W6: perhaps no operation is under way that would report it
 		}
