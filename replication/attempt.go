@@ -27,6 +27,7 @@ type resync struct {
 	lost     lostBlocks
 	term     uint64      // of the volume
 	mirrored vol.Seq     // newest operation before the live stream to the replica
+	hurries  Instant     // end of the time for gentleChunks
 	rest     *unfinished // chunks left to compare; nil before they are known
 	calls    int         // with mu of the volume: calls that the replica has not answered
 }
@@ -42,6 +43,10 @@ const (
 	quietChunks    = 32
 	sentChunks     = 16
 )
+
+// gentleChunks are under way while initiators feel the resync (Y6). Hosts under full load then keep half of their rate,
+// and the resync loses up to a quarter of its own. So this lasts only as long as the absence did.
+const gentleChunks = 2
 
 func newResync(v *Volume, peer NodeID, l *link.Link, epoch vol.Epoch) *resync {
 	return &resync{resyncState: resyncState{link: l}, v: v, peer: peer, epoch: epoch,
@@ -120,14 +125,7 @@ func (s *resync) takeOff() error {
 	case <-s.ctx.Done():
 		return s.ctx.Err()
 	}
-	for {
-		limit := int32(quietChunks)
-		if s.v.node.throttle.working(s.v.node.now()) {
-			limit = parallelChunks
-		}
-		if s.flying.Load() < limit {
-			break
-		}
+	for s.flying.Load() >= s.places(s.v.node.now()) {
 		if !pause(s.ctx, 2*time.Millisecond) {
 			return s.ctx.Err()
 		}
@@ -139,10 +137,24 @@ func (s *resync) takeOff() error {
 	return nil
 }
 
-// begins records the chunks that have to be compared.
+// places returns how many chunks or parcels may be under way.
+func (s *resync) places(now Instant) int32 {
+	switch t := &s.v.node.throttle; {
+	case !t.working(now):
+		return quietChunks
+	case now < s.hurries && t.felt(now):
+		return gentleChunks
+	}
+	return parallelChunks
+}
+
+// begins records the chunks that have to be compared. away is nil if there is no list of what the replica missed.
 func (s *resync) begins(r Replica, from vol.Seq, chunks []uint32, away *absence) {
 	s.rest = &unfinished{replica: r.ID, process: s.link.Incarnation, term: s.term, from: from, seen: s.mirrored,
 		chunks: chunks, equal: make([]bool, len(chunks)), away: away}
+	if now := s.v.node.now(); away != nil {
+		s.hurries = now + (now - away.began)
+	}
 }
 
 // leave keeps the remaining chunks for the next attempt. Called with mu of the volume.

@@ -14,8 +14,9 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// mirrorWindow is how many operations a replica that is being filled may be behind. mirrorStall is how
-// long it may make no progress before its resync starts over.
+// mirrorWindow is how many operations a replica that is being filled may be behind. A larger one lets hosts keep more
+// of their rate where the replica's pages are not in RAM, but the resync takes longer. mirrorStall is how long the
+// replica may make no progress before its resync starts over.
 const (
 	mirrorWindow = 256
 	mirrorStall  = 2 * time.Second

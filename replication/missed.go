@@ -32,6 +32,7 @@ type missed struct {
 // absence is what an owner knows of a replica that is not in sync.
 type absence struct {
 	replica ReplicaID
+	began   Instant // when this owner found the replica out of sync
 	since   vol.Seq // every block that an operation after this one has changed is in changed
 	changed blockSet
 	past    chan struct{} // closed when extend has made the list begin earlier; nil: it need not
@@ -71,7 +72,7 @@ func (m *missed) note(op *lsfs.Op) {
 // follow begins a list for each replica that the record leaves out of the in-sync set, and drops the lists of
 // the others. opens is the number of the EPOCH operation that is about to be sequenced. It calls extend for each list
 // that has no past. Called with mu, at the owner.
-func (m *missed) follow(r *Record, self NodeID, opens vol.Seq, extend func(NodeID, *absence)) {
+func (m *missed) follow(now Instant, r *Record, self NodeID, opens vol.Seq, extend func(NodeID, *absence)) {
 	for id, a := range m.away {
 		if r.Has(id) || !slices.Contains(r.Replicas, Replica{Node: id, ID: a.replica}) {
 			if m.noted {
@@ -88,7 +89,7 @@ func (m *missed) follow(r *Record, self NodeID, opens vol.Seq, extend func(NodeI
 			continue
 		}
 		// Without recent the list vouches for nothing before this operation, which the replica does not have.
-		a := &absence{replica: x.ID, since: opens, changed: newBlockSet(m.room), rewrite: true}
+		a := &absence{replica: x.ID, began: now, since: opens, changed: newBlockSet(m.room), rewrite: true}
 		if !m.disturbed.Load() && m.recent.count > 0 && m.recent.last == opens-1 {
 			a.since -= vol.Seq(m.recent.count) + 1
 			m.recent.each(a.changed.add)

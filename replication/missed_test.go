@@ -296,7 +296,7 @@ func TestBlockSet(t *testing.T) {
 			op := lsfs.Op{Kind: lsfs.OpWrite, ID: vol.OpID{Seq: next}, Start: vol.BlockNo(r.IntN(1 << 13)),
 				Count: uint32(1 + r.IntN(3))}
 			if next == 4900 {
-				m.follow(record, 1, next, nil)
+				m.follow(0, record, 1, next, nil)
 			}
 			if r.IntN(100) == 0 {
 				op.Count = 600
@@ -326,7 +326,7 @@ func TestBlockSet(t *testing.T) {
 		}
 		m.recent.count = 0 // as after the start of a process
 		delete(m.away, 2)
-		if m.follow(record, 1, next+1, func(NodeID, *absence) {}); m.away[2].since != next+1 {
+		if m.follow(0, record, 1, next+1, func(NodeID, *absence) {}); m.away[2].since != next+1 {
 			t.Errorf("a list without a past begins at %d of %d", m.away[2].since, next+1)
 		}
 	}

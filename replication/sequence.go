@@ -192,7 +192,7 @@ func (v *Volume) appendEpoch(then func(error)) {
 	w.hold = hold{exclusive: true, work: w} // an empty range
 	v.locks.acquire(&w.hold)
 	opens := v.next
-	v.missed.follow(v.g.Record(), v.node.self, opens, func(peer NodeID, a *absence) {
+	v.missed.follow(v.node.now(), v.g.Record(), v.node.self, opens, func(peer NodeID, a *absence) {
 		v.node.spawn(func() { v.extend(peer, a, opens) })
 	})
 	v.sequence(w)

@@ -86,7 +86,7 @@ const (
 func (f *foreground) judge(at Instant, bearable time.Duration) strain {
 	fresh := f.fresh
 	f.fresh = false
-	most := max(foreTimes*cmp.Or(f.usual, foreUnknown), foreMin, float64(bearable))
+	most := max(f.unfelt(), float64(bearable))
 	switch {
 	case !f.working(at):
 		return strainNone
@@ -98,6 +98,9 @@ func (f *foreground) judge(at Instant, bearable time.Duration) strain {
 	return strainTooMuch
 }
 
+// unfelt returns the longest latency that is not blamed on a resync.
+func (f *foreground) unfelt() float64 { return max(foreTimes*cmp.Or(f.usual, foreUnknown), foreMin) }
+
 func (f *foreground) working(at Instant) bool { return f.heard != 0 && at-f.heard < foreQuiet }
 
 // working returns true if initiators are at work.
@@ -105,6 +108,13 @@ func (t *throttle) working(at Instant) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.read.working(at) || t.write.working(at)
+}
+
+// felt returns true if initiators are at work, and take much longer than without a resync.
+func (t *throttle) felt(at Instant) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.read.working(at) && t.read.now > t.read.unfelt() || t.write.working(at) && t.write.now > t.write.unfelt()
 }
 
 // yielded returns true if a resync has asked for its turn just now, or an export has read. Called with mu.

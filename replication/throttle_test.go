@@ -5,9 +5,12 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/twinsan/twinsan/replication/link"
 )
 
 // drive lets a resync send as fast as the throttle allows for a while, while commands take the time that latency
@@ -138,6 +141,40 @@ func TestTakeOffAsksThrottleLast(t *testing.T) {
 			t.Error("Y6: a chunk goes although the allowance is used up")
 		}
 	})
+}
+
+// TestPlaces (Y6): a resync is gentle while hosts feel it, but no longer than the replica was away.
+func TestPlaces(t *testing.T) {
+	const left, back = 100 * second, 105 * second
+	m := missed{room: new(atomic.Int64)}
+	record := &Record{InSync: []NodeID{1}, Replicas: []Replica{{Node: 1}, {Node: 2}}}
+	m.follow(left, record, 1, 1, func(NodeID, *absence) {})
+	for _, c := range []struct {
+		name        string
+		away        *absence
+		at          Instant
+		read, write time.Duration // latency now; it is usually 1 ms
+		want        int32
+	}{
+		{"no host", m.away[2], back, 0, 0, quietChunks},
+		{"hosts do not feel it", m.away[2], back, time.Millisecond, time.Millisecond, parallelChunks},
+		{"reads feel it", m.away[2], back, 3 * time.Millisecond, time.Millisecond, gentleChunks},
+		{"writes feel it", m.away[2], back + 4*second, 0, 3 * time.Millisecond, gentleChunks},
+		{"as long as the absence", m.away[2], back + 5*second, 0, 3 * time.Millisecond, parallelChunks},
+		{"no list", nil, back, 0, 3 * time.Millisecond, parallelChunks},
+	} {
+		n := &Node{cfg: Config{Clock: func() Instant { return back }}}
+		for f, took := range map[*foreground]time.Duration{&n.throttle.read: c.read, &n.throttle.write: c.write} {
+			if f.usual = float64(time.Millisecond); took > 0 {
+				f.observe(c.at, took, true)
+			}
+		}
+		s := newResync(&Volume{node: n}, 2, &link.Link{}, 1)
+		s.begins(record.Replicas[1], 0, nil, c.away)
+		if got := s.places(c.at); got != c.want {
+			t.Errorf("%s: %d chunks at a time, want %d", c.name, got, c.want)
+		}
+	}
 }
 
 // The latency that an export causes does not become the usual one: the export would never give way again.
