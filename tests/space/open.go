@@ -13,7 +13,6 @@ import (
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs"
-	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/format"
 	"github.com/twinsan/twinsan/vol"
 )
@@ -47,53 +46,17 @@ func opened(args []string) error {
 	return timeDelete(path, *metadata, *limit)
 }
 
-// forgetful drops the payload of the log's commits, and the commits while bulk is set.
-type forgetful struct {
-	device.Device
-	bulk   *atomic.Bool
-	ending *atomic.Bool
-}
-
-// ofLog says whether a write is a commit of the log. Those of other streams have no sequence.
-func ofLog(p []byte) bool {
-	return len(p) >= format.CommitHeaderSize && string(p[:8]) == "TWCOMMIT" && binary.LittleEndian.Uint64(p[56:]) != 0
-}
-
-func (d *forgetful) WriteAt(p []byte, off int64) error {
-	if d.ending.Load() {
-		return nil // the power is gone
-	}
-	if ofLog(p) {
-		if d.bulk.Load() {
-			return nil
-		}
-		head := (int(binary.LittleEndian.Uint32(p[92:])) + format.PageSize - 1) &^ (format.PageSize - 1)
-		p = p[:min(head, len(p))]
-	}
-	return d.Device.WriteAt(p, off)
-}
-
-func (d *forgetful) Flush() error {
-	if d.bulk.Load() || d.ending.Load() {
-		return nil
-	}
-	return d.Device.Flush()
-}
-
 func madePool(path string, gib, metadata int64) error {
 	const stored = 700 // bytes of a block, so that the pool need not be much larger than it must
 	blocks := uint64(gib << 30 / 4096)
 	if err := makePool(path, int64(blocks)*(stored+600)*2, format.SegmentMax); err != nil {
 		return err
 	}
-	var bulk, ending atomic.Bool
-	bulk.Store(true)
+	var d forgetful
+	d.bulk.Store(true)
 	s, err := lsfs.Open(context.Background(), lsfs.Config{
 		Devices: []string{path}, Key: key, MetadataBytes: metadata << 20, L1Bytes: 1 << 20, IndexBytes: 1 << 20,
-		OpenDevice: func(path string) (device.Device, error) {
-			d, err := device.Open(path, device.Options{})
-			return &forgetful{d, &bulk, &ending}, err
-		},
+		OpenDevice: d.open,
 	})
 	if err != nil {
 		return err
@@ -157,7 +120,7 @@ func madePool(path string, gib, metadata int64) error {
 		v.MappedBlocks(), s.Stats().Pages)
 	// Until a checkpoint was cut after the switch, the log would begin with commits that were not
 	// written. Then comes the longest possible replay: up to the next checkpoint.
-	bulk.Store(false)
+	d.bulk.Store(false)
 	rng := rand.New(rand.NewPCG(1, 1))
 	for range depth {
 		op := &lsfs.Op{Kind: lsfs.OpWrite, Volume: 1, Blocks: make([]dedup.Block, 1)}
@@ -199,7 +162,7 @@ func madePool(path string, gib, metadata int64) error {
 		}
 	}
 	err = awaitWrites()
-	ending.Store(true)
+	d.ended.Store(true)
 	fmt.Printf("killed %d writes after a checkpoint, of %d between two\n", since, longest)
 	_ = s.Close()
 	return err
@@ -211,7 +174,7 @@ func timeOpen(path string, metadata int64) error {
 	began := time.Now()
 	s, err := lsfs.Open(context.Background(), lsfs.Config{
 		Devices: []string{path}, Key: key, MetadataBytes: metadata << 20, L1Bytes: 1 << 20, IndexBytes: 64 << 20,
-		OpenDevice: func(path string) (device.Device, error) { return openForgetting(path) },
+		OpenDevice: openForgetting,
 	})
 	if err != nil {
 		return err
@@ -227,12 +190,4 @@ func timeOpen(path string, metadata int64) error {
 		"read, %d MiB resident (64 MiB of index among them)\n",
 		metadata, opened.Seconds(), served.Seconds(), st.Ops, st.PageReads, (resident()-before)>>20)
 	return s.Close()
-}
-
-// openForgetting opens the pool so that writes to it are dropped.
-func openForgetting(path string) (device.Device, error) {
-	d, err := device.Open(path, device.Options{})
-	var bulk, ending atomic.Bool
-	ending.Store(true)
-	return &forgetful{d, &bulk, &ending}, err
 }

@@ -48,11 +48,10 @@ func makeSynthetic(path string, blocks uint64, c lsfs.Config) (*synthetic, error
 
 // openSynthetic opens a pool that was made for it, on devices that drop the payload of the log.
 func openSynthetic(c lsfs.Config) (*synthetic, error) {
-	var bulk, ending atomic.Bool
-	bulk.Store(true)
 	c.OpenDevice = func(path string) (device.Device, error) {
-		d, err := device.Open(path, device.Options{})
-		return &forgetful{d, &bulk, &ending}, err
+		var d forgetful
+		d.bulk.Store(true)
+		return d.open(path)
 	}
 	return openSyntheticOn(c, syntheticStored)
 }

@@ -100,8 +100,7 @@ func (c *overwriting) config(d *sparse) lsfs.Config {
 		MergeInterval: -1, ColdAfter: -1, ScrubInterval: -1, CheckpointBytes: 1 << 30 / c.scale,
 		CheckpointInterval: 30 * time.Second / time.Duration(c.scale),
 		OpenDevice: func(path string) (device.Device, error) {
-			file, err := device.Open(path, device.Options{})
-			d.Metered = device.Meter(file)
+			_, err := d.open(path)
 			return d, err
 		}}
 }
@@ -224,12 +223,10 @@ const (
 )
 
 // sparse is a device that counts what is written to it, by kind. Pages of zeros take no room and no I/O, so that the
-// blocks of a large pool need no large disk. Reads go through io_uring, like those of a node.
+// blocks of a large pool need no large disk. Unlike forgetful, it writes the payload of the commits that it keeps.
 type sparse struct {
-	*device.Metered
+	forgetful
 	bytes [wroteKinds]atomic.Int64
-	ended atomic.Bool // the power is gone: writes are dropped
-	bulk  atomic.Bool // commits of the log are dropped, and so are flushes
 
 	mu     sync.Mutex
 	stored []bool // by page: it holds something else than zeros
@@ -243,7 +240,7 @@ func (d *sparse) written() (n [wroteKinds]int64) {
 }
 
 func (d *sparse) WriteAt(p []byte, off int64) error {
-	if d.ended.Load() || d.bulk.Load() && ofLog(p) {
+	if d.drops(p) {
 		return nil
 	}
 	d.count(p)
@@ -263,22 +260,12 @@ func (d *sparse) WriteAt(p []byte, off int64) error {
 	return nil
 }
 
-func (d *sparse) Flush() error {
-	if d.bulk.Load() {
-		return nil
-	}
-	return d.Metered.Flush()
-}
-
 func (d *sparse) WriteThrough(p []byte, off int64) error {
 	if err := d.WriteAt(p, off); err != nil {
 		return err
 	}
 	return d.Flush()
 }
-
-// Holes denies them: the store would fill them with zeros, which a disk does not need.
-func (*sparse) Holes(_, _ int64) bool { return false }
 
 // changes says whether a page has to be written, and notes that it is.
 func (d *sparse) changes(page []byte, off int64) bool {
