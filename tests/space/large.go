@@ -125,7 +125,8 @@ func large(args []string) error {
 		return err
 	}
 	line("unmap of 1 MiB at random", p)
-	// A checkpoint of nearly nothing: its cost comes from the size of the pool alone.
+	// A checkpoint of nearly nothing: its cost comes from the size of the pool alone. With more writes the store would
+	// put it off.
 	was, cpu, began := y.Stats(), processCPU(), time.Now()
 	for n := was.Checkpoints + 3; y.Checkpoints() < n; {
 		fresh++
@@ -133,9 +134,7 @@ func large(args []string) error {
 		if err := y.wait(); err != nil {
 			return err
 		}
-		if err := unix.Nanosleep(&unix.Timespec{Nsec: 10_000_000}, nil); err != nil && !errors.Is(err, unix.EINTR) {
-			return err
-		}
+		time.Sleep(100 * time.Millisecond)
 	}
 	st := y.Stats()
 	n := float64(st.Checkpoints - was.Checkpoints)

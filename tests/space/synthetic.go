@@ -53,6 +53,9 @@ func openSynthetic(c lsfs.Config) (*synthetic, error) {
 		d.bulk.Store(true)
 		return d.open(path)
 	}
+	// The cleaner cannot empty segments whose commits were dropped. With the usual bound it would make up for their
+	// garbage by moving pages again and again, which no real pool does.
+	c.GarbageMax = 40
 	return openSyntheticOn(c, syntheticStored)
 }
 
