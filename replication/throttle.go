@@ -110,8 +110,12 @@ func (t *throttle) working(at Instant) bool {
 	return t.read.working(at) || t.write.working(at)
 }
 
-// felt returns true if initiators are at work, and take much longer than without a resync.
+// felt returns true if initiators are at work, and take much longer than without a resync. It never does if the
+// administrator has raised the bearable latency: then the second copy comes first.
 func (t *throttle) felt(at Instant) bool {
+	if t.bearable.Load() > int64(BearableLatency) {
+		return false
+	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.read.working(at) && t.read.now > t.read.unfelt() || t.write.working(at) && t.write.now > t.write.unfelt()

@@ -164,6 +164,7 @@ func TestPlaces(t *testing.T) {
 		{"no list", nil, back, 0, 3 * time.Millisecond, parallelChunks},
 	} {
 		n := &Node{cfg: Config{Clock: func() Instant { return back }}}
+		n.SetResyncLatency(BearableLatency)
 		for f, took := range map[*foreground]time.Duration{&n.throttle.read: c.read, &n.throttle.write: c.write} {
 			if f.usual = float64(time.Millisecond); took > 0 {
 				f.observe(c.at, took, true)
@@ -173,6 +174,9 @@ func TestPlaces(t *testing.T) {
 		s.begins(record.Replicas[1], 0, nil, c.away)
 		if got := s.places(c.at); got != c.want {
 			t.Errorf("%s: %d chunks at a time, want %d", c.name, got, c.want)
+		}
+		if n.SetResyncLatency(2 * BearableLatency); s.places(c.at) == gentleChunks {
+			t.Errorf("%s: gentle although the administrator lets hosts wait longer", c.name)
 		}
 	}
 }
