@@ -103,6 +103,8 @@ func (f *foreground) unfelt() float64 { return max(foreTimes*cmp.Or(f.usual, for
 
 func (f *foreground) working(at Instant) bool { return f.heard != 0 && at-f.heard < foreQuiet }
 
+func (f *foreground) felt(at Instant) bool { return f.working(at) && f.now > f.unfelt() }
+
 // working returns true if initiators are at work.
 func (t *throttle) working(at Instant) bool {
 	t.mu.Lock()
@@ -118,7 +120,7 @@ func (t *throttle) felt(at Instant) bool {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.read.working(at) && t.read.now > t.read.unfelt() || t.write.working(at) && t.write.now > t.write.unfelt()
+	return t.read.felt(at) || t.write.felt(at)
 }
 
 // yielded returns true if a resync has asked for its turn just now, or an export has read. Called with mu.

@@ -260,6 +260,7 @@ func (d *sparse) WriteAt(p []byte, off int64) error {
 	return nil
 }
 
+// WriteThrough replaces that of forgetful, which would not call the WriteAt above.
 func (d *sparse) WriteThrough(p []byte, off int64) error {
 	if err := d.WriteAt(p, off); err != nil {
 		return err
