@@ -2,19 +2,16 @@ package main
 
 import (
 	"context"
-	"encoding/binary"
 	"flag"
 	"fmt"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"sync/atomic"
 	"time"
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/lsfs/format"
-	"github.com/twinsan/twinsan/vol"
 )
 
 // opened makes a pool with very many mapped blocks and measures how long it takes to serve after a
@@ -46,7 +43,8 @@ func opened(args []string) error {
 	return timeDelete(path, *metadata, *limit)
 }
 
-func madePool(path string, gib, metadata int64) error {
+// madePool makes a pool of so many mapped GiB, and kills its store shortly before a checkpoint.
+func madePool(path string, gib, metadata int64) (err error) {
 	const stored = 700 // bytes of a block, so that the pool need not be much larger than it must
 	blocks := uint64(gib << 30 / 4096)
 	if err := makePool(path, int64(blocks)*(stored+600)*2, format.SegmentMax); err != nil {
@@ -54,118 +52,65 @@ func madePool(path string, gib, metadata int64) error {
 	}
 	var d forgetful
 	d.bulk.Store(true)
-	s, err := lsfs.Open(context.Background(), lsfs.Config{
-		Devices: []string{path}, Key: key, MetadataBytes: metadata << 20, L1Bytes: 1 << 20, IndexBytes: 1 << 20,
-		OpenDevice: d.open,
-	})
+	y, err := openSyntheticOn(lsfs.Config{
+		Devices: []string{path}, MetadataBytes: metadata << 20, IndexBytes: 1 << 20, OpenDevice: d.open,
+	}, stored)
 	if err != nil {
 		return err
 	}
-	v, err := s.CreateVolume(context.Background(), 1, blocks, [16]byte{1})
+	defer func() {
+		d.ended.Store(true)
+		_ = y.Close() // it writes nothing any more
+	}()
+	v, err := y.CreateVolume(context.Background(), 1, blocks, [16]byte{1})
 	if err != nil {
 		return err
 	}
-	began := time.Now()
-	const run, depth = 512, 16
-	idle := make(chan *lsfs.Op, depth)
-	var failed atomic.Pointer[error]
-	data := make([]byte, stored)
-	sum := dedup.Sum(data)
-	for range depth {
-		op := &lsfs.Op{Kind: lsfs.OpWrite, Volume: 1, Blocks: make([]dedup.Block, run)}
-		op.Done = func(op *lsfs.Op, err error) {
-			if err != nil {
-				failed.CompareAndSwap(nil, &err)
-			}
-			idle <- op
-		}
-		for i := range op.Blocks {
-			op.Blocks[i] = dedup.Block{Encoding: dedup.S2, Data: data, Sum: sum}
-		}
-		idle <- op
-	}
-	seq, unique := vol.Seq(0), uint64(0)
-	write := func(start uint64, n int) {
-		op := <-idle
-		seq++
-		op.ID, op.Start, op.Count, op.Blocks = vol.OpID{Epoch: 1, Seq: seq}, vol.BlockNo(start), uint32(n),
-			op.Blocks[:n]
-		for i := range op.Blocks {
-			unique++
-			binary.LittleEndian.PutUint64(op.Blocks[i].Fingerprint[:], unique*0x9e3779b97f4a7c15)
-			binary.LittleEndian.PutUint64(op.Blocks[i].Fingerprint[8:], unique)
-		}
-		s.Append(op)
-		s.Kick()
-	}
-	awaitWrites := func() error {
-		for range depth {
-			<-idle
-		}
-		if e := failed.Load(); e != nil {
-			return *e
-		}
-		return nil
-	}
-	for at := uint64(0); at < blocks; at += run {
-		write(at, run)
-		if at%(1<<23) == 0 && failed.Load() != nil {
-			return *failed.Load()
-		}
-	}
-	if err := awaitWrites(); err != nil {
+	began, unique := time.Now(), uint64(0)
+	fresh := func(uint64) uint64 { unique++; return unique }
+	if err := y.fillWith(1, blocks, fresh); err != nil {
 		return err
 	}
 	fmt.Printf("%d GiB mapped in %s: %d blocks, %d pages\n", gib, time.Since(began).Round(time.Second),
-		v.MappedBlocks(), s.Stats().Pages)
-	// Until a checkpoint was cut after the switch, the log would begin with commits that were not
-	// written. Then comes the longest possible replay: up to the next checkpoint.
+		v.MappedBlocks(), y.Stats().Pages)
 	d.bulk.Store(false)
 	rng := rand.New(rand.NewPCG(1, 1))
-	for range depth {
-		op := &lsfs.Op{Kind: lsfs.OpWrite, Volume: 1, Blocks: make([]dedup.Block, 1)}
-		op.Blocks[0] = dedup.Block{Encoding: dedup.S2, Data: data, Sum: sum}
-		op.Done = func(op *lsfs.Op, err error) {
-			if err != nil {
-				failed.CompareAndSwap(nil, &err)
-			}
-			idle <- op
-		}
-		idle <- op
+	since, longest := y.fillLog(func() { y.write(1, rng.Uint64N(blocks), 1, fresh) })
+	if err := y.wait(); err != nil {
+		return err
 	}
-	written := s.Stats().Checkpoints + 2
-	for s.Stats().Checkpoints < written {
-		for range 256 {
-			write(rng.Uint64N(blocks), 1)
-		}
-	}
-	last, since := s.Stats().Checkpoints, 0
-	longest := 0
-	for round := 0; round < 3; {
-		for range 64 {
-			write(rng.Uint64N(blocks), 1)
-		}
-		since += 64
-		if n := s.Stats().Checkpoints; n != last {
-			last, longest, since = n, max(longest, since), 0
-			round++
-		}
-	}
-	// Nearly up to the next one.
-	for since < longest*8/10 {
-		for range 64 {
-			write(rng.Uint64N(blocks), 1)
-		}
-		since += 64
-		if n := s.Stats().Checkpoints; n != last {
-			last, longest, since = n, max(longest*7/8, since), 0
-		}
-	}
-	err = awaitWrites()
-	d.ended.Store(true)
 	fmt.Printf("killed %d writes after a checkpoint, of %d between two\n", since, longest)
-	_ = s.Close()
-	return err
+	return nil
+}
+
+// fillLog calls write until the log behind the last checkpoint is nearly as long as it gets. It returns the writes
+// since that checkpoint, and the most between two.
+func (y *synthetic) fillLog(write func()) (since, longest int) {
+	const step = 64
+	last := y.Stats().Checkpoints
+	checkpointed := func() bool {
+		for range step {
+			write()
+		}
+		since += step
+		was := last
+		last = y.Stats().Checkpoints
+		return last != was
+	}
+	// A checkpoint that was cut before the call may be followed by commits that the device dropped.
+	for settled := last + 2; last < settled && y.failed.Load() == nil; since = 0 {
+		checkpointed()
+	}
+	for rounds := 0; (rounds < 3 || since < longest*8/10) && y.failed.Load() == nil; {
+		if !checkpointed() {
+			continue
+		}
+		if rounds++; rounds > 3 {
+			longest = longest * 7 / 8 // aim lower: this checkpoint came early
+		}
+		longest, since = max(longest, since), 0
+	}
+	return since, longest
 }
 
 // timeOpen opens the pool and reads something that needs only metadata: a fingerprint.
