@@ -242,7 +242,10 @@ func (s *loader) loadRoot(checkpoint uint64, extents []format.Extent) (*format.R
 // loadDirectory reads the page directory, and counts the pages in their segments.
 func (s *loader) loadDirectory(root *format.Root) error {
 	s.pg.Load(root.Pages, root.Directory)
-	if err := s.loadDirPages(root.Directory); err != nil {
+	var clearing sync.WaitGroup
+	clearing.Go(s.pg.ClearTable)
+	err := s.loadDirPages(root.Directory)
+	if clearing.Wait(); err != nil {
 		return err
 	}
 	return s.pg.LoadPages(func(a format.Addr) bool {

@@ -41,6 +41,7 @@ func (s *loader) replay(pos format.Position, progress uint64) (format.Position, 
 	defer device.FreeAligned(r.buf)
 	r.early.segs, r.early.reads = s.segs, s.disk.readPool
 	defer r.early.close()
+	defer s.pg.EndSupply()
 	w := &window{most: s.portions.commits}
 	t := &trail{segs: s.segs, r: r, pos: pos}
 	if err := t.look(); err != nil {
@@ -232,6 +233,7 @@ func (s *loader) replayWindow(r *logReader, w *window, known uint64) (end *forma
 		all = append(all, w.records[x.from:x.to])
 	}
 	s.preload(w)
+	s.pg.BeginSupply()
 	s.prefetchRecords(all)
 	for i := range w.commits {
 		x := &w.commits[i]

@@ -68,6 +68,14 @@ func (pg *Pager) LoadDirectory(j int, content []byte, rewrite bool) {
 	format.ParseDirPage(content, pg.entries(j))
 }
 
+// ClearTable writes to all of the page table, so that LoadPages does not wait for the kernel to find its memory. It may
+// run beside LoadDirectory.
+func (pg *Pager) ClearTable() {
+	for _, part := range pg.pages {
+		clear(part)
+	}
+}
+
 // LoadPages registers the pages that the directory names. It calls take with the address of each page; take returns
 // false if no page can be there.
 func (pg *Pager) LoadPages(take func(format.Addr) bool) error {

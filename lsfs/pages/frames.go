@@ -29,7 +29,8 @@ type frames struct {
 	spare  []uint32 // free frames
 	held   []uint32 // frames that were held in this round; belongs to the committing role
 	max    int
-	hand   uint32 // of the clock that looks for pages to evict
+	supply *supply // during a start; else nil
+	hand   uint32  // of the clock that looks for pages to evict
 }
 
 func (fs *frames) free() {
@@ -78,7 +79,7 @@ func (fs *frames) letGo() {
 // mayGrow says whether one more slab is within the bound.
 func (fs *frames) mayGrow() bool { return (len(fs.slabs)+1)*slabFrames <= fs.max }
 
-func (fs *frames) addSlab() { fs.spareRest(fs.attach(device.AlignedBuffer(slabBytes))) }
+func (fs *frames) addSlab() { fs.spareRest(fs.attach(fs.supply.take())) }
 
 // attach makes frames of a slab, and returns the first. None of them is spare before spareRest.
 func (fs *frames) attach(slab []byte) (first uint32) {
