@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math/bits"
+	"os"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"unsafe"
@@ -85,22 +87,24 @@ func NewIndex(bytes int64) (*Index, error) {
 		sets:  unsafe.Slice((*set)(unsafe.Pointer(unsafe.SliceData(mem))), n),
 		locks: make([]indexLock, min(indexLocks, n)),
 	}
-	x.coming.Go(func() { x.bringIn(mem) })
+	x.coming.Go(x.bringIn)
 	return x, nil
 }
 
-// bringInPart is how much memory comes in at a time. While it does, the process can map no other memory.
-const bringInPart = 4 << 20
+// hugeSets is how many sets a huge page of 2 MiB holds.
+const hugeSets = 2 << 20 / setBytes
 
-// bringIn has the kernel back the index with memory, without changing its content. Linux before
-// 5.14 refuses: there each page comes with its first use.
-func (x *Index) bringIn(mem []byte) {
-	for len(mem) > 0 && !x.closing.Load() {
-		part := mem[:min(bringInPart, len(mem))]
-		if unix.Madvise(part, unix.MADV_POPULATE_WRITE) != nil {
-			return
+// bringIn has the kernel back the index with memory: it writes to each page, and changes nothing. MADV_POPULATE_WRITE
+// would do that with fewer faults, but the process can map no other memory meanwhile, which holds up a start.
+func (x *Index) bringIn() {
+	for i := 0; i < len(x.sets) && !x.closing.Load(); i += os.Getpagesize() / setBytes {
+		l := &x.locks[i%len(x.locks)]
+		l.Lock()
+		atomic.OrUint32(&x.sets[i].hand, 0) // the compiler keeps an atomic write
+		l.Unlock()
+		if i%hugeSets == 0 {
+			runtime.Gosched() // a goroutine keeps its processor during a fault
 		}
-		mem = mem[len(part):]
 	}
 }
 

@@ -3,10 +3,14 @@ package dedup
 import (
 	"encoding/binary"
 	"math/rand/v2"
+	"os"
 	"runtime"
+	"slices"
 	"sync"
 	"testing"
+	"unsafe"
 
+	"golang.org/x/sys/unix"
 	"pgregory.net/rapid"
 )
 
@@ -233,6 +237,29 @@ func TestIndexIsOffHeapAndDoesNotAllocate(t *testing.T) {
 		x.Remove(fp, 5)
 	}); n != 0 {
 		t.Errorf("%v allocations", n)
+	}
+}
+
+// TestIndexComesIn: all memory of an index is there soon, and entries that were made meanwhile are kept.
+func TestIndexComesIn(t *testing.T) {
+	const entries = 100
+	x := newIndex(t, 8<<20+3*setBytes) // it ends inside a page
+	for n := range uint64(entries) {
+		x.Insert(fpOf(n), n)
+	}
+	x.coming.Wait()
+	resident := make([]byte, (len(x.mem)+os.Getpagesize()-1)/os.Getpagesize())
+	if _, _, errno := unix.Syscall(unix.SYS_MINCORE, uintptr(unsafe.Pointer(&x.mem[0])), uintptr(len(x.mem)),
+		uintptr(unsafe.Pointer(&resident[0]))); errno != 0 {
+		t.Fatal(errno)
+	}
+	if i := slices.IndexFunc(resident, func(b byte) bool { return b&1 == 0 }); i >= 0 {
+		t.Errorf("page %d of %d has no memory", i, len(resident))
+	}
+	for n := range uint64(entries) {
+		if got, ok := lookup(x, fpOf(n)); !ok || got != n {
+			t.Fatalf("entry %d is %d, %v", n, got, ok)
+		}
 	}
 }
 
