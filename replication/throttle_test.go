@@ -124,6 +124,16 @@ func TestLimitEndsWithResync(t *testing.T) {
 	}
 }
 
+// A running node adjusts the limit by itself.
+func TestTickAdjustsResyncs(t *testing.T) {
+	t.Parallel()
+	n := newBench(t).startOn(1, t.TempDir()+"/1", true)
+	n.throttle.mu.Lock()
+	n.throttle.rate = ResyncFloor
+	n.throttle.mu.Unlock()
+	eventually(t, "the limit is lifted", func() bool { return n.Resyncs().LimitBytes == 0 })
+}
+
 // A chunk asks the throttle when it has a place: the chunks before them may use the allowance up.
 func TestTakeOffAsksThrottleLast(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -139,6 +149,28 @@ func TestTakeOffAsksThrottleLast(t *testing.T) {
 		})
 		if s.takeOff() == nil {
 			t.Error("Y6: a chunk goes although the allowance is used up")
+		}
+	})
+}
+
+// A chunk waits for its place while a resync is gentle, and goes when that time is over.
+func TestTakeOffIsGentle(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const gentle = 300 * time.Millisecond
+		began := time.Now()
+		n := &Node{cfg: Config{Clock: func() Instant { return second + Instant(time.Since(began)) }}}
+		n.SetResyncLatency(BearableLatency)
+		n.throttle.write.observe(second, time.Millisecond, false)
+		n.throttle.write.observe(second, 10*time.Millisecond, true)
+		s := &resync{v: &Volume{node: n}, gate: make(chan struct{}, 1)}
+		s.ctx, s.hurries = t.Context(), second+Instant(gentle)
+		for chunk := range parallelChunks {
+			if err := s.takeOff(); err != nil {
+				t.Fatal(err)
+			}
+			if waited := time.Since(began); (gentle <= waited) != (gentleChunks <= chunk) {
+				t.Errorf("Y6: chunk %d goes after %v", chunk, waited)
+			}
 		}
 	})
 }
