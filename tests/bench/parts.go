@@ -81,7 +81,8 @@ func (b *bench) partTable(ctx context.Context) (string, error) {
 		fmt.Fprintf(&t, "| %s | %d |\n", row.name, row.took.Microseconds())
 	}
 	fmt.Fprintf(&t, "\n| copies | 64K random, %d %% reads, %d at once, IOPS "+
-		"| durable writes of %d MiB in order, MiB/s |\n|--:|--:|--:|\n", mixedReads, mixedDepth, longBytes>>20)
+		"| durable writes of %d MiB in order, MiB/s | us that busy processors are stopped for each MiB "+
+		"|\n|--:|--:|--:|--:|\n", mixedReads, mixedDepth, longBytes>>20)
 	for n := 1; n <= len(copies); n++ {
 		mixed, err := mixedRate(copies[:n], b.runtime)
 		if err != nil {
@@ -91,7 +92,11 @@ func (b *bench) partTable(ctx context.Context) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		fmt.Fprintf(&t, "| %d | %.0f | %.0f |\n", n, mixed, long)
+		charge, err := longCharge(copies[:n], b.runtime)
+		if err != nil {
+			return "", err
+		}
+		fmt.Fprintf(&t, "| %d | %.0f | %.0f | %d |\n", n, mixed, long, charge.Microseconds())
 	}
 	return t.String(), nil
 }
@@ -180,6 +185,18 @@ func longRate(copies []*device.Metered, length time.Duration) (float64, error) {
 		}
 	}
 	return float64(written>>20) / time.Since(began).Seconds(), nil
+}
+
+// longCharge is the processor time that the machine's host takes for each MiB of longRate, beyond what it takes anyway.
+func longCharge(copies []*device.Metered, length time.Duration) (time.Duration, error) {
+	anyway := stoppedDuring(func() { time.Sleep(length) })
+	var rate float64
+	var err error
+	stopped := stoppedDuring(func() { rate, err = longRate(copies, length) })
+	if err != nil {
+		return 0, err
+	}
+	return time.Duration(float64(max(stopped-anyway, 0)) / (rate * length.Seconds())), nil
 }
 
 // roundTrip is the mean time until another process has answered a short message over loopback.
