@@ -56,7 +56,7 @@ func Open(ctx context.Context, c Config) (*Store, error) {
 	return s, nil
 }
 
-// open loads a pool and makes its rooms. It writes nothing and starts no goroutines.
+// open loads a pool and makes its rooms. It writes nothing, and starts no background work.
 func open(ctx context.Context, c Config) (*Store, error) {
 	s, err := load(ctx, c)
 	if err != nil {

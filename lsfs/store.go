@@ -68,7 +68,7 @@ type recovery interface {
 	begin(s *Store) error
 }
 
-// load opens a pool and brings its state to the end of the log. It writes nothing, and starts no goroutine.
+// load opens a pool and brings its state to the end of the log. It writes nothing, and starts no background work.
 func load(ctx context.Context, c Config) (s *Store, err error) {
 	if c, err = c.withDefaults(); err != nil {
 		return nil, err
