@@ -68,8 +68,8 @@ func (pg *Pager) LoadDirectory(j int, content []byte, rewrite bool) {
 	format.ParseDirPage(content, pg.entries(j))
 }
 
-// ClearTable writes to all of the page table, so that LoadPages does not wait for the kernel to find its memory. It may
-// run beside LoadDirectory.
+// ClearTable writes zeros to the page table, which is empty between Load and LoadPages. So LoadPages does not wait for
+// the kernel to find its memory. ClearTable may run beside LoadDirectory.
 func (pg *Pager) ClearTable() {
 	for _, part := range pg.pages {
 		clear(part)
