@@ -44,7 +44,7 @@ func opened(args []string) error {
 }
 
 // madePool makes a pool of so many mapped GiB, and kills its store shortly before a checkpoint.
-func madePool(path string, gib, metadata int64) (err error) {
+func madePool(path string, gib, metadata int64) error {
 	const stored = 700 // bytes of a block, so that the pool need not be much larger than it must
 	blocks := uint64(gib << 30 / 4096)
 	if err := makePool(path, int64(blocks)*(stored+600)*2, format.SegmentMax); err != nil {
@@ -87,14 +87,14 @@ func madePool(path string, gib, metadata int64) (err error) {
 // since that checkpoint, and the most between two.
 func (y *synthetic) fillLog(write func()) (since, longest int) {
 	const step = 64
-	last := y.Stats().Checkpoints
+	last := y.Checkpoints()
 	checkpointed := func() bool {
 		for range step {
 			write()
 		}
 		since += step
 		was := last
-		last = y.Stats().Checkpoints
+		last = y.Checkpoints()
 		return last != was
 	}
 	// A checkpoint that was cut before the call may be followed by commits that the device dropped.
