@@ -11,7 +11,7 @@ import (
 const supplySlabs = 4
 
 // supply makes slabs on another processor before they are needed. The first write to fresh memory has the kernel find
-// and zero it. In a virtual machine that is a third of a start's processor time, which must not pass under the lock.
+// and zero it. That can be a third of a start's processor time. Without a supply, replay holds the lock meanwhile.
 type supply struct {
 	ready  chan []byte
 	stop   chan struct{}

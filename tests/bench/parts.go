@@ -187,16 +187,17 @@ func longRate(copies []*device.Metered, length time.Duration) (float64, error) {
 	return float64(written>>20) / time.Since(began).Seconds(), nil
 }
 
-// longCharge is the processor time that the machine's host takes for each MiB of longRate, beyond what it takes anyway.
+// longCharge returns how long the host stops the processors for each MiB of long writes. Stops that also occur without
+// writes are subtracted.
 func longCharge(copies []*device.Metered, length time.Duration) (time.Duration, error) {
-	anyway := stoppedDuring(func() { time.Sleep(length) })
+	usual := stoppedDuring(func() { time.Sleep(length) })
 	var rate float64
 	var err error
 	stopped := stoppedDuring(func() { rate, err = longRate(copies, length) })
 	if err != nil {
 		return 0, err
 	}
-	return time.Duration(float64(max(stopped-anyway, 0)) / (rate * length.Seconds())), nil
+	return time.Duration(float64(max(stopped-usual, 0)) / (rate * length.Seconds())), nil
 }
 
 // roundTrip is the mean time until another process has answered a short message over loopback.
