@@ -90,12 +90,12 @@ func (g *gaps) close() { g.tolerant, g.willing, g.without, g.standIns = false, f
 // reset forgets all gaps, so that another checkpoint can be loaded.
 func (g *gaps) reset() { g.leaked, g.without, g.standIns, g.replaced = false, nil, nil, 0 }
 
-// has reports whether the current change skips a page. This holds until the change is made, even if a reader finds the
-// page readable meanwhile: nothing that the page leads to is held.
+// has reports whether the current change skips a page. This holds even if a reader finds the page readable meanwhile:
+// nothing that the page leads to is held. It ends only if the change itself asks for the page again, and gets it.
 func (g *gaps) has(id uint32) bool { return g.tolerant && g.without[id] }
 
 // read makes pages resident and holds them. It notes unreadable pages if the change may skip them. A caller that
-// cannot skip such a page asks for it again, and gets the error.
+// cannot skip such a page asks for it again, even if it is resident. It gets the error, or the page is skipped no more.
 func (g *gaps) read(ids []uint32) error {
 	if !g.tolerant && !g.willing {
 		return g.pg.FaultAll(ids, true)
@@ -112,8 +112,13 @@ func (g *gaps) read(ids []uint32) error {
 	if known {
 		return nil
 	}
-	err := g.pg.FaultAll(ids, true)
-	if !unreadable(err) {
+	switch err := g.pg.FaultAll(ids, true); {
+	case err == nil:
+		for _, id := range ids {
+			delete(g.without, id)
+		}
+		return nil
+	case !unreadable(err):
 		return err
 	}
 	for _, id := range ids {

@@ -43,6 +43,9 @@ func (s *state) replaceLeaf(v *Volume, i uint64, leaf uint32, whole bool) {
 // copyLeaf replaces a shared or unreadable leaf in the map of v by a leaf of its own.
 func (s *state) copyLeaf(v *Volume, i uint64, leaf uint32) {
 	if s.gaps.has(leaf) {
+		if !v.mixed() {
+			format.Invariant("DURABLE", "volume %d would forget leaf %d, but is not being filled", v.id, leaf)
+		}
 		own := s.pg.Create(format.WordPage)
 		n := v.wordsFrom(i)
 		for k := range n {

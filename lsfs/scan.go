@@ -71,7 +71,7 @@ func (s *state) scanRange(v *Volume, start, end uint64, slots uint32) {
 // left out: the blocks lose references, and gain none that matter.
 func (s *state) scanWords(leaf uint32, from, to uint64, gone bool) {
 	data := s.pg.Data(leaf)
-	if data == nil {
+	if data == nil || s.gaps.has(leaf) {
 		s.needs.Add(leaf)
 		return
 	}

@@ -703,6 +703,53 @@ func TestUnreadableChanged(t *testing.T) {
 	})
 }
 
+// TestUnreadableOnce: a leaf could not be read, and can again. A change of a part of it keeps the rest, also if the
+// change had begun to do without the leaf, and also if a reader brought it back at that moment.
+func TestUnreadableOnce(t *testing.T) {
+	t.Parallel()
+	for name, change := range map[string]func(c *client) *Op{
+		"unmap":          func(*client) *Op { return &Op{Kind: OpUnmap, Start: 700, Count: 1} },
+		"write of zeros": func(c *client) *Op { return c.write(1, 2, 700, small(0)) },
+		"reader": func(c *client) *Op {
+			c.s.enter()
+			defer c.s.leave()
+			leaf, _, _, _ := c.s.pg.LeafOf(c.s.volumes[1].mapTree, 600)
+			c.s.gaps.skip(leaf)
+			if err := c.s.pg.Fault(leaf, false); err != nil {
+				t.Fatal(err)
+			}
+			return &Op{Kind: OpUnmap, Start: 700, Count: 1}
+		},
+	} {
+		r := newRig(t, 3, 32<<20)
+		r.cfg.ScrubInterval = -1
+		s := r.start()
+		v := mustCreate(t, s, 1, 1024)
+		c := newClient(t, s)
+		c.must(c.write(1, 1, 600, pattern(1)))
+		if err := errors.Join(s.checkpoint(), s.checkpoint()); err != nil {
+			t.Fatal(err)
+		}
+		s.mu.RLock()
+		leaf, _, _, _ := s.pg.LeafOf(v.mapTree, 600)
+		s.mu.RUnlock()
+		r.spoilPage(s, leaf)
+		forgetPages(s)
+		if err := c.do(c.write(1, 2, 700, pattern(2))); !unreadable(err) {
+			t.Fatalf("%s: a write to the damaged leaf: %v", name, err)
+		}
+		r.spoilPage(s, leaf) // the same bits again
+		op := change(c)
+		op.Volume, op.ID = 1, vol.OpID{Epoch: 1, Seq: 2}
+		c.must(op)
+		want := make([]uint64, 1024)
+		want[600] = 1
+		mustEqual(t, v, want)
+		mustCheck(t, s)
+		mustClose(t, s)
+	}
+}
+
 // TestUnreadableComesBack has leaves that cannot be read for a while, and then can again, while operations and readers
 // go on. Refused operations have no effect at all, and nothing else is lost: at the end every block is there, after a
 // loss of power too.
