@@ -1,6 +1,8 @@
 package lsfs
 
 import (
+	"context"
+
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/format"
 	"github.com/twinsan/twinsan/lsfs/pages"
@@ -11,7 +13,7 @@ import (
 // number. It does no I/O. A write that was admitted and is appended at once is not refused for lack of space.
 //
 // An overwritten block whose metadata is not in RAM counts as freeing nothing: it may be short, or shared. So a caller
-// that gets false reads that metadata (Fingerprints does), and asks again.
+// that gets false reads that metadata (ReadOld), and asks again.
 func (v *Volume) Admit(start vol.BlockNo, blocks []dedup.Block) bool {
 	s := v.s
 	if s.spent() {
@@ -43,6 +45,20 @@ func (v *Volume) Admit(start vol.BlockNo, blocks []dedup.Block) bool {
 	// A write that takes no more than it frees is admitted even to a full pool.
 	freed := s.freedWith(v, start, uint32(len(blocks)), 0)
 	return add == 0 && edges == 0 || min(over, add)+edges*format.PageSize <= freed
+}
+
+// ReadOld reads the metadata on which Admit and Grows depend for an overwrite of a range.
+func (v *Volume) ReadOld(ctx context.Context, start vol.BlockNo, count uint32) error {
+	s := v.s
+	err := v.Fingerprints(ctx, start, make([]dedup.Fingerprint, count))
+	s.fetchMissing(func(missing []uint32) []uint32 {
+		for i := uint64(start); i < uint64(start)+uint64(count); i = pages.NextSpan(i, pages.WordShift) {
+			leaf, _, _, _ := s.pg.LeafOf(v.mapTree, i)
+			missing = s.appendMissingFamily(missing, leaf)
+		}
+		return missing
+	})
+	return err
 }
 
 // Grows says whether the new blocks of a write take more room than the overwritten ones free. It counts as Admit does.
@@ -123,11 +139,11 @@ func (s *state) freedBy(v *Volume, start vol.BlockNo, count uint32) (freed int64
 
 // freedWith is freedBy, where a block whose metadata is not resident counts unknown bytes.
 func (s *state) freedWith(v *Volume, start vol.BlockNo, count uint32, unknown int64) (freed int64) {
-	kept := false
+	kept, siblings := false, kin{}
 	for i := uint64(start); i < uint64(start)+uint64(count); i++ {
 		if i == uint64(start) || i%format.WordsPerPage == 0 {
 			leaf, _, _, shared := s.pg.LeafOf(v.mapTree, i)
-			kept = leaf != 0 && shared
+			kept, siblings = leaf != 0 && shared, s.residentKin(leaf)
 		}
 		if kept {
 			continue // other parents of the leaf keep its blocks
@@ -139,10 +155,11 @@ func (s *state) freedWith(v *Volume, start vol.BlockNo, count uint32, unknown in
 			}
 			continue
 		}
-		if w := format.Word(data, int(i)&(format.WordsPerPage-1)); w != 0 {
+		word := int(i) & (format.WordsPerPage - 1)
+		if w := format.Word(data, word); w != 0 && siblings.names(word, w) == 0 {
 			e, _, missing := s.entryOf(BID(w))
 			switch {
-			case missing != 0:
+			case missing != 0 || siblings.unknown > 0:
 				freed += unknown
 			case e != nil && format.EntryRefs(e) == 1:
 				freed += int64(format.EntryShare(e)) + identityCost

@@ -52,7 +52,7 @@ func (s core) runAdopt(list []format.BlockEntry, done *adopted) error {
 		if e.Encoding == dedup.Zstd {
 			s.ckpt.needRoot(rootOfZstd)
 		} else if e.Encoding == dedup.ZstdGroup {
-			s.ckpt.needRoot(rootOfGroups)
+			s.ckpt.needRoot(format.RootOfGroups)
 		}
 	}
 	done.blocks = len(live) - len(replaced)

@@ -115,7 +115,7 @@ func (s *allotter) expect(t pages.Tree, op *Op) {
 }
 
 // keeps says whether snapshots or clones may keep blocks that are overwritten.
-func (s *allotter) keeps() bool { return len(s.snapshots) > 0 || s.pg.SharedPages() > 0 }
+func (s *allotter) keeps() bool { return len(s.snapshots) > 0 || !s.sharesNothing() }
 
 // allotBegun takes an identity on the page that this batch has begun for a leaf, or begins such a page. Later batches
 // use the rest of the page through allotNear.
@@ -153,7 +153,8 @@ func (s *allotter) near(t pages.Tree, i uint64) (b BID, alone uint32) {
 		return 0, 0
 	}
 	s.pg.Hold(leaf)
-	old := BID(format.Word(data, int(i)&(format.WordsPerPage-1)))
+	word := int(i) & (format.WordsPerPage - 1)
+	old := BID(format.Word(data, word))
 	if old == 0 {
 		return 0, 0
 	}
@@ -165,7 +166,8 @@ func (s *allotter) near(t pages.Tree, i uint64) (b BID, alone uint32) {
 		return b, 0
 	}
 	refs := format.EntryRefs(format.EntryAt(s.pg.Data(id), int(old.slot()%format.EntriesPerPage)))
-	if !shared && s.pg.Parents(leaf) == 1 && (refs == 1 || !s.keeps()) {
+	shared = shared || s.pg.Parents(leaf) > 1 || s.residentKin(leaf).mayName(word, uint64(old)) > 0
+	if !shared && (refs == 1 || !s.keeps()) {
 		return 0, 0 // the overwrite frees the old slot for the next one, or only an equal block keeps it
 	}
 	newest := uint64(0)

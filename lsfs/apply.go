@@ -132,17 +132,8 @@ func (s *state) applyWrite(r format.Record) error {
 		}
 	}
 	s.unshare(v, h.Start, h.Start+uint64(h.Count), true)
-	mapped := v.counter(h.Start)
 	for i := range int(h.Count) {
-		w := r.BlockBID(i)
-		old := s.pg.SetWord(&v.mapTree, h.Start+uint64(i), w)
-		if w != 0 {
-			*mapped++
-		}
-		if old != 0 {
-			*mapped -= min(*mapped, 1)
-			s.unref(BID(old))
-		}
+		s.setWord(v, h.Start+uint64(i), r.BlockBID(i))
 	}
 	s.stamp(v, h.Start, h.Start+uint64(h.Count), h.Seq)
 	if r.Kind == format.RecordWrite {

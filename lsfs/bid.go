@@ -12,9 +12,9 @@ import "github.com/twinsan/twinsan/lsfs/format"
 // no such page do they come from the end. So there are at most a little more than twice as many identity pages as
 // their entries need, however long random overwriting goes on.
 //
-// Small overwrites are the exception: their new identities stay close together (allotNear). Copying a map leaf that a
-// snapshot shares adds a reference to each of its 512 identities, and these should be on some ten pages, not on
-// hundreds.
+// Small overwrites are the exception: their new identities stay close together (allotNear). A leaf of a map may have
+// to count or to end the references of all its 512 words at once, and their identities should be on some ten pages, not
+// on hundreds.
 //
 // The generation of a free slot stays in its entry. It is lost when the last entry of the page dies and the page is
 // dropped; therefore slots of a page that does not exist are not given out again.

@@ -367,6 +367,7 @@ func (k *checker) identities(ctx context.Context) error {
 		clear(k.refs)
 		clear(k.seen)
 		err := k.maps(ctx, false, func(_ uint64, leaf uint32, page []byte) {
+			k.withoutElder(leaf, page)
 			for i := range format.WordsPerPage {
 				if w := BID(format.Word(page, i)).slot(); w == 0 {
 					continue
@@ -437,6 +438,18 @@ func (k *checker) identities(ctx context.Context) error {
 	return nil
 }
 
+// withoutElder clears the words of a leaf that are references of its elder.
+func (k *checker) withoutElder(leaf uint32, page []byte) {
+	p, _ := k.core.pageOf(uint64(leaf))
+	if p.Siblings.Elder == 0 {
+		return
+	}
+	var elder [format.PageSize]byte
+	if _, err := k.core.loadPage(p.Siblings.Elder, elder[:]); err == nil { // else the walk has reported the page
+		counted(page, page, elder[:])
+	}
+}
+
 // proveBlocks verifies the stored blocks in list. They cannot change meanwhile: only this store writes to the
 // devices, and its operations wait.
 func (k *checker) proveBlocks() {
@@ -493,13 +506,10 @@ func (k *checker) directory(ctx context.Context) error {
 	if n := k.st.shared; n != shared {
 		k.r.counter("the store counts %d shared pages, holds %d", n, shared)
 	}
-	for j, x := range k.st.directory {
-		if x.Addr == 0 {
-			continue
-		}
+	for _, x := range k.st.directory {
 		k.pages[x.Addr.Segment()] += format.PageSize
 		if err := k.core.readPage(buf, format.DirEntry{Addr: x.Addr, Sum: x.Sum}); err != nil {
-			k.r.damage("directory page %d: %v", j, err)
+			k.r.damage("directory page %d: %v", x.Number, err)
 		}
 	}
 	for _, x := range k.st.root {

@@ -308,9 +308,11 @@ func (c *checkpointer) writeCheckpoint() error {
 	if err := c.writeDirs(); err != nil {
 		return err
 	}
-	c.content.Version = c.version.Load()
+	s.mu.RLock()
+	c.pages.Describe(&c.content)
+	s.mu.RUnlock()
+	c.content.Version = c.version.Load() // after Describe: the version rises before any page joins a family
 	c.root = format.AppendRoot(c.root[:0], &c.content)
-	c.root = format.AppendDirectory(c.root, c.pages.EndID(), c.pages.Directory())
 	c.rootBytes.Store(int64(len(c.root)))
 	extents, err := c.writeRoot()
 	if err != nil {

@@ -13,8 +13,7 @@ import (
 // copied, and each of their identities gets another reference.
 //
 // REFS: a shared leaf counts once. Its words are references of the page, not of its parents. One parent more or less
-// changes only the count of parents. A copy of the page adds a reference to each identity, and the page takes its
-// references away when its last parent goes.
+// changes only the count of parents. The page takes its references away when its last parent goes.
 
 // clone is one clone under way.
 type clone struct {
@@ -187,16 +186,8 @@ func (s *state) clonePiece(c *clone, a, b uint64) {
 		}
 	}
 	s.unshare(c.v, a, b, true)
-	mapped := c.v.counter(a)
 	for i, w := range words {
-		old := s.pg.SetWord(&c.v.mapTree, a+uint64(i), w)
-		if w != 0 {
-			*mapped++
-		}
-		if old != 0 {
-			*mapped -= min(*mapped, 1)
-			s.unref(BID(old))
-		}
+		s.setWord(c.v, a+uint64(i), w)
 	}
 }
 

@@ -25,7 +25,10 @@ func (s *Store) stage(op *Op, refuse bool) error {
 	n, was := int(op.recordBytes), b.mark(s.bids.allotted)
 	if err = s.stageRecord(&to, op, b.buf[b.end:b.end+n], refuse); err == nil && to.copies > 0 {
 		b.copies += to.copies
-		err = s.stageCopies(to.volume, op, refuse)
+		err = s.stageCopies(op, refuse)
+	}
+	if err == nil && (to.copies > 0 || to.detaches) {
+		err = s.stageReferences(to.volume, op)
 	}
 	if err == nil && (op.Kind == OpWrite || op.Kind == OpCopy) {
 		err = s.stageRoom(&to, op, &was, refuse)
@@ -53,8 +56,9 @@ func (s *Store) stage(op *Op, refuse bool) error {
 
 // aim is where an operation takes effect.
 type aim struct {
-	volume *Volume
-	copies int64 // shared pages that the operation has to copy
+	volume   *Volume
+	copies   int64 // shared pages that the operation has to copy
+	detaches bool  // the first or the last leaf may have to leave its family
 }
 
 // look finds the volume of an operation. It refuses an operation out of order, or beyond the end of the volume.
@@ -65,7 +69,7 @@ func (s *Store) look(op *Op) (aim, error) {
 	ok := v != nil && v.takes(op.Kind)
 	var blocks uint64
 	var copies int64
-	inside, crowded := false, false
+	inside, crowded, detaches := false, false, false
 	if ok {
 		blocks, inside = v.size.Load(), v.holds(start, uint64(op.Count))
 		if op.Kind == OpWrite {
@@ -74,6 +78,7 @@ func (s *Store) look(op *Op) (aim, error) {
 		if inside && (op.Kind == OpWrite || op.Kind == OpCopy || op.Kind == OpUnmap) {
 			copies = s.sharedEdges(v, start, end)
 			crowded = copies > 0 && s.pg.Crowded(v.mapTree, start, end, s.parentsLast)
+			detaches = s.inMiddle(v, start) || s.inMiddle(v, end-1)
 		}
 	}
 	s.mu.RUnlock()
@@ -87,7 +92,7 @@ func (s *Store) look(op *Op) (aim, error) {
 	case !inside && (op.Kind == OpWrite || op.Kind == OpCopy || op.Kind == OpUnmap || op.Kind == OpClone):
 		return aim{}, fmt.Errorf("volume %d block %d+%d of %d: %w", op.Volume, op.Start, op.Count, blocks, ErrRange)
 	}
-	return aim{v, copies}, nil
+	return aim{v, copies, detaches}, nil
 }
 
 // stageRecord encodes the record of an operation into at, and makes sure that it can be applied.
@@ -156,14 +161,18 @@ func (s *Store) unstage(was *mark) {
 	b.fresh, b.wholes, b.bytes = b.fresh[:was.fresh], was.wholes, was.bytes
 }
 
-// stageCopies checks an operation that has to copy shared pages: there must be room for the copies, and for another
-// reference to each block of the first and the last leaf. In a full pool only an unmap may make copies, until half of
-// the reserve is used up.
-func (s *Store) stageCopies(v *Volume, op *Op, refuse bool) error {
+// stageCopies checks an operation that has to copy shared pages: there must be room for the copies. In a full pool only
+// an unmap may make copies, until half of the reserve is used up.
+func (s *Store) stageCopies(op *Op, refuse bool) error {
 	if refuse && (op.Kind != OpUnmap || s.segs.Free() <= reserveSegments/2) {
 		s.stats.spaceRefused.Add(1)
 		return fmt.Errorf("volume %d: a copy of shared metadata: %w", op.Volume, ErrNoSpace)
 	}
+	return nil
+}
+
+// stageReferences checks that each block in the first and the last leaf of an operation can take another reference.
+func (s *Store) stageReferences(v *Volume, op *Op) error {
 	start, end := uint64(op.Start), uint64(op.Start)+uint64(op.Count)
 	for _, i := range [...]uint64{start, end - 1} {
 		first := i &^ (format.WordsPerPage - 1)

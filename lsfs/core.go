@@ -220,14 +220,20 @@ func (c core) holdPage(id uint32) (e format.DirEntry, clean bool, end uint32) {
 	return e, true, end
 }
 
-// holdDirectory holds the segment of directory page j. more says that there is such a page.
-func (c core) holdDirectory(j int) (x format.Extent, more bool) {
+// directory lists the pages of the directory.
+func (c core) directory() []pages.DirectoryPlace {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	if x, more = c.pg.DirectoryPage(j); x.Addr != 0 {
-		c.segs.Hold(x.Addr)
-	}
-	return x, more
+	return c.pg.Directory()
+}
+
+// holdDirectory holds the segment of directory page j, and returns where the page stands now.
+func (c core) holdDirectory(j int) format.Extent {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	x := c.pg.DirectoryPage(j)
+	c.segs.Hold(x.Addr)
+	return x
 }
 
 // holdRoot holds the segments of the newest root.
@@ -296,7 +302,10 @@ func (c core) metadataAt(f func(at format.Addr)) {
 			c.mu.RLock()
 		}
 	}
-	for _, x := range slices.Concat(c.pg.Directory(), c.ckpt.rootAt) {
+	for _, x := range c.pg.Directory() {
+		f(x.Addr)
+	}
+	for _, x := range c.ckpt.rootAt {
 		f(x.Addr)
 	}
 }
@@ -318,9 +327,9 @@ func (c core) rewriteMetadata(in func(segment uint32) bool) error {
 		}
 	}
 	c.mu.Lock()
-	for j, x := range c.pg.Directory() {
+	for _, x := range c.pg.Directory() {
 		if in(x.Addr.Segment()) {
-			c.pg.RewriteDirectory(j, x.Addr)
+			c.pg.RewriteDirectory(x.Number, x.Addr)
 		}
 	}
 	c.mu.Unlock()

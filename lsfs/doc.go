@@ -41,6 +41,7 @@
 //	apply.go scan.go             what a record does to the state, and the pages (package pages) that it needs
 //	unmap.go clone.go merge.go annex.go  the larger changes; blocks behind a volume's end
 //	leaves.go sharing.go shed.go shedscan.go changed.go  maps that share pages: making, freeing and comparing them
+//	family.go                    copies of a leaf that share its references
 //	gaps.go unreadable.go correct.go  going on without unreadable metadata; correcting counters
 //	queue.go committer.go        queued operations and tasks, and the role that commits them
 //	gather.go                    how long a commit waits for more operations
@@ -102,8 +103,9 @@
 //	           map that a start reads names only blocks that are durable
 //	ORDERED    operations of a volume are applied in sequence without gaps
 //	REFS       references of an identity = words in map leaves that name it, where a shared
-//	           leaf counts once; parents of a page = places that lead to it; increments
-//	           come before decrements, in the commit that changes the map
+//	           leaf counts once, and a word that a leaf's elder has in the same place does not
+//	           count; parents of a page = places that lead to it; increments come before
+//	           decrements, in the commit that changes the map
 //	LIVE       live bytes of a segment = its stored bytes that identities name; the members of
 //	           a group share the group's bytes. A segment is reused when no checkpoint that a
 //	           start may load, no replay and no reader needs it. That is two checkpoints after
@@ -121,9 +123,9 @@
 //
 // A page with more than one parent never changes. Before anything below it changes, the
 // shared pages on the way are copied from the top down (own), and last the leaf (unshare).
-// So an operation may touch more identities than those of its own blocks. The scan that
-// holds its pages therefore includes all identities of a leaf that will be copied, and of a
-// leaf that may lose its last parent.
+// The copy of a leaf mostly shares the references of the original (family.go). If it does not,
+// or if a leaf may lose its last parent, an operation touches more identities than those of its
+// own blocks. The scan that holds its pages then includes all identities of the leaf.
 //
 // A snapshot takes no space when it is taken. Later writes take space for the pages that
 // they copy: Admit and AdmitUnmap count these pages.

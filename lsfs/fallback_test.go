@@ -97,7 +97,15 @@ func (r *rig) directory(sb *format.Superblock) []format.Extent {
 		r.tb.Fatal(err)
 	}
 	defer s.free()
-	return s.pg.Directory()
+	return directoryOf(s)
+}
+
+// directoryOf lists where the directory pages of a store stand.
+func directoryOf(s *Store) (list []format.Extent) {
+	for _, d := range s.pg.Directory() {
+		list = append(list, d.Extent)
+	}
+	return list
 }
 
 // TestDamagedRootFallsBack: with the newest root or its directory damaged the pool opens

@@ -11,7 +11,8 @@ import (
 // of the identities.
 const prefetchRounds = 8
 
-// prefetchOps is for how many operations pages are read together. Each may need ten, if it copies a shared leaf.
+// prefetchOps is for how many operations pages are read together. Each may need ten, if it copies a leaf that joins
+// no family.
 const prefetchOps = 128
 
 // prefetch reads the pages of maps and identities that the operations of a batch need, so that staging finds them in
@@ -45,7 +46,7 @@ func (s *state) prefetchSome(ops []*Op, bids *allotter) {
 				continue
 			}
 			s.ways.toVersion(v, uint64(op.Start))
-			if op.Count == 1 && s.pg.SharedPages() == 0 {
+			if op.Count == 1 && s.sharesNothing() {
 				s.ways.toWord(v, uint64(op.Start))
 			} else {
 				s.scanRange(v, uint64(op.Start), uint64(op.Start)+uint64(op.Count), pages.ParentsMax)
@@ -149,9 +150,9 @@ func (s *state) prefetchRecords(all [][]byte) {
 	}
 }
 
-// plainWrite returns the volume of a record that writes one block to a map that shares no page, else nil.
+// plainWrite returns the volume of a record that writes one block in a store that shares nothing, else nil.
 func (s *state) plainWrite(r format.Record) *Volume {
-	if r.Kind != format.RecordWrite || s.pg.SharedPages() > 0 {
+	if r.Kind != format.RecordWrite || !s.sharesNothing() {
 		return nil
 	}
 	h := r.Op()

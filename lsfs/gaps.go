@@ -195,6 +195,7 @@ func (g *gaps) replace(id uint32) bool {
 	for i := range x.words {
 		format.PutWord(content, i, x.word)
 	}
+	g.pg.Leave(id) // REFS: its siblings may still share references
 	g.pg.Install(id, content)
 	g.pg.Touch(id)
 	g.pg.Hold(id)

@@ -11,7 +11,7 @@ import (
 // wholly inside the range leaves the map, because all its words are about to be replaced. A shared leaf that lies there
 // in part is replaced by a copy. fill says that the caller will make leaves where there are none.
 func (s *state) unshare(v *Volume, start, end uint64, fill bool) {
-	if s.pg.SharedPages() == 0 && !s.gaps.tolerant {
+	if s.sharesNothing() && !s.gaps.tolerant {
 		return
 	}
 	for i := start; i < end; {
@@ -23,52 +23,83 @@ func (s *state) unshare(v *Volume, start, end uint64, fill bool) {
 		if shared && (leaf != 0 || fill) {
 			s.pg.Own(&v.mapTree, at, 1)
 		}
-		if leaf == 0 || s.pg.Parents(leaf) == 1 && !s.gaps.has(leaf) {
+		if leaf == 0 {
 			continue
 		}
-		s.replaceLeaf(v, at, leaf, start <= at&^(format.WordsPerPage-1) && i <= end)
+		whole := start <= at&^(format.WordsPerPage-1) && i <= end
+		switch {
+		case whole && (s.pg.Parents(leaf) > 1 || s.gaps.has(leaf)):
+			s.dropLeaf(v, at)
+		case s.gaps.has(leaf):
+			s.forgetLeaf(v, at, leaf)
+		case s.pg.Parents(leaf) > 1:
+			s.copyLeaf(v, at, leaf)
+		case whole:
+			s.disown(leaf)
+		case s.detachable(leaf) && s.holdIdentities(v, leaf):
+			s.detach(v, leaf)
+		}
 	}
 }
 
-// replaceLeaf removes a shared leaf from the map of v if the change replaces the whole leaf, and otherwise puts a
-// copy in its place.
-func (s *state) replaceLeaf(v *Volume, i uint64, leaf uint32, whole bool) {
-	if whole {
-		s.dropLeaf(v, i)
-	} else {
-		s.copyLeaf(v, i, leaf)
+// forgetLeaf replaces an unreadable leaf in the map of v by a leaf of unknown blocks.
+func (s *state) forgetLeaf(v *Volume, i uint64, leaf uint32) {
+	if !v.mixed() {
+		format.Invariant("DURABLE", "volume %d would forget leaf %d, but is not being filled", v.id, leaf)
 	}
+	own := s.pg.Create(format.WordPage)
+	n := v.wordsFrom(i)
+	for k := range n {
+		format.PutWord(s.pg.Touch(own), k, uint64(unknownBlock))
+	}
+	s.pg.SetCount(own, uint16(n))
+	*v.counter(i) += uint64(n)
+	s.pg.PutLeaf(&v.mapTree, i, own)
+	s.leaveLeaf(v, i, leaf)
+	v.forgot()
 }
 
-// copyLeaf replaces a shared or unreadable leaf in the map of v by a leaf of its own.
+// copyLeaf replaces a shared leaf in the map of v by a copy. The copy joins the family of the leaf, or else adds a
+// reference to each of its identities.
 func (s *state) copyLeaf(v *Volume, i uint64, leaf uint32) {
-	if s.gaps.has(leaf) {
-		if !v.mixed() {
-			format.Invariant("DURABLE", "volume %d would forget leaf %d, but is not being filled", v.id, leaf)
-		}
-		own := s.pg.Create(format.WordPage)
-		n := v.wordsFrom(i)
-		for k := range n {
-			format.PutWord(s.pg.Touch(own), k, uint64(unknownBlock))
-		}
-		s.pg.SetCount(own, uint16(n))
-		*v.counter(i) += uint64(n)
-		s.pg.PutLeaf(&v.mapTree, i, own)
-		s.leaveLeaf(v, i, leaf)
-		v.forgot()
-		return
-	}
 	own := s.pg.CopyPage(leaf, 0)
-	data, entries := s.pg.Data(own), neighbours{s: s}
-	for k := range format.WordsPerPage {
-		if w := format.Word(data, k); w != 0 {
-			b := entries.addRef(BID(w))
-			if format.PutWord(data, k, uint64(b)); b == unknownBlock {
-				v.forgot()
-			}
-		}
+	if s.joinable(leaf) || s.pg.FamiliesAllowed() && !s.holdIdentities(v, own) {
+		s.pg.Join(leaf, own)
+	} else {
+		s.referAll(v, own)
 	}
 	s.pg.PutLeaf(&v.mapTree, i, own)
+}
+
+// referAll adds a reference to the identity of each word in a leaf of v.
+func (s *state) referAll(v *Volume, leaf uint32) {
+	data, entries := s.pg.Data(leaf), neighbours{s: s}
+	for k := range format.WordsPerPage {
+		if w := format.Word(data, k); w != 0 && entries.addRef(BID(w)) == unknownBlock {
+			format.PutWord(s.pg.Touch(leaf), k, uint64(unknownBlock))
+			v.forgot()
+		}
+	}
+}
+
+// setWord maps block i of v to identity w, or to a hole if w is 0. The caller has made the word changeable (unshare),
+// and has added a reference to w. A leaf goes with its last word. That joins no runs: whoever clears all words has held
+// all identities, so unshare has taken the leaf out of the middle of its family.
+func (s *state) setWord(v *Volume, i, w uint64) {
+	var siblings kin
+	if s.pg.YoungerPages() > 0 {
+		leaf, _, _, _ := s.pg.LeafOf(v.mapTree, i)
+		siblings = s.kinOf(leaf)
+	}
+	old := s.pg.SetWord(&v.mapTree, i, w)
+	mapped := v.counter(i)
+	if w != 0 {
+		*mapped++
+	}
+	if old != 0 {
+		*mapped -= min(*mapped, 1)
+	}
+	s.exchange(siblings, int(i)&(format.WordsPerPage-1), old, w)
 }
 
 // shareLeaf makes the map of v lead to leaf at block i. It returns false when the leaf has as many parents as it can
@@ -112,20 +143,7 @@ func (s *state) leaveLeaf(v *Volume, i uint64, leaf uint32) {
 		s.pg.SetParents(leaf, parents-1)
 		return
 	}
-	if s.gaps.has(leaf) {
-		s.leak()
-		s.pg.Drop(leaf)
-		return
-	}
-	data := s.pg.Data(leaf)
-	if data == nil {
-		format.Invariant("REFS", "leaf %d loses its last parent but is not resident", leaf)
-	}
-	for k := range format.WordsPerPage {
-		if w := format.Word(data, k); w != 0 {
-			s.unref(BID(w))
-		}
-	}
+	s.release(leaf)
 	s.pg.Drop(leaf)
 }
 

@@ -123,9 +123,9 @@ func (s *loader) recoverFrom(checkpoint uint64, extents []format.Extent) (err er
 		return err
 	}
 	// The previous root may have an older version than this one, and a start may fall back to it.
-	s.ckpt.version.Store(max(s.version, root.Version))
+	s.ckpt.setVersion(max(s.version, root.Version))
 	from := checkpoint + 1
-	if root.Version < rootOfGroups {
+	if root.Version < format.RootOfGroups {
 		from++
 	}
 	s.ckpt.groupsFrom(from)
@@ -241,10 +241,10 @@ func (s *loader) loadRoot(checkpoint uint64, extents []format.Extent) (*format.R
 
 // loadDirectory reads the page directory, and counts the pages in their segments.
 func (s *loader) loadDirectory(root *format.Root) error {
-	s.pg.Load(root.Pages, root.Directory)
+	directory := s.pg.Load(root)
 	var clearing sync.WaitGroup
 	clearing.Go(s.pg.ClearTable)
-	err := s.loadDirPages(root.Directory)
+	err := s.loadDirPages(directory)
 	if clearing.Wait(); err != nil {
 		return err
 	}
@@ -259,7 +259,7 @@ func (s *loader) loadDirectory(root *format.Root) error {
 }
 
 // loadDirPages reads directory pages: adjacent pages with one read, and many such reads at once.
-func (s *loader) loadDirPages(dirs []format.Extent) error {
+func (s *loader) loadDirPages(dirs []pages.DirectoryPlace) error {
 	const runMax, runs = 16, 64
 	buf := device.AlignedBuffer(runs * runMax * format.PageSize)
 	defer device.FreeAligned(buf)
@@ -285,8 +285,8 @@ func (s *loader) loadDirPages(dirs []format.Extent) error {
 		_ = s.disk.readPool.ReadBatch(batch) // each read has its own error
 		for i, r := range batch {
 			for k := 0; k*format.PageSize < len(r.P); k++ {
-				if err := s.loadDirPage(first[i]+k, dirs[first[i]+k], r.P[k*format.PageSize:(k+1)*format.PageSize],
-					r.Err); err != nil {
+				page := r.P[k*format.PageSize:][:format.PageSize]
+				if err := s.loadDirPage(dirs[first[i]+k], page, r.Err); err != nil {
 					return err
 				}
 			}
@@ -295,8 +295,8 @@ func (s *loader) loadDirPages(dirs []format.Extent) error {
 	return nil
 }
 
-// loadDirPage checks directory page j, which was read into p, repairs it if needed, and loads it.
-func (s *loader) loadDirPage(j int, x format.Extent, p []byte, err error) error {
+// loadDirPage checks a directory page, which was read into p, repairs it if needed, and loads it.
+func (s *loader) loadDirPage(x pages.DirectoryPlace, p []byte, err error) error {
 	sum := format.Checksum(p)
 	damaged := err != nil || sum != x.Sum
 	if damaged {
@@ -305,7 +305,7 @@ func (s *loader) loadDirPage(j int, x format.Extent, p []byte, err error) error 
 			return err
 		}
 	}
-	s.pg.LoadDirectory(j, p, damaged)
+	s.pg.LoadDirectory(x.Number, p, damaged)
 	s.segs.Claim(x.Addr.Segment(), streamPages)
 	s.segs.AddPages(x.Addr.Segment(), format.PageSize)
 	return nil

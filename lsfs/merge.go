@@ -15,8 +15,8 @@ import (
 // A merge changes a shared leaf in place, for all maps that lead to it, because the content of their blocks stays the
 // same. So it copies no page, and needs no room for one.
 //
-// REFS: a word of a shared leaf counts as one reference, however many parents the leaf has. So each merged word adds
-// one reference and removes one.
+// REFS: a word of a shared leaf counts as one reference, however many parents the leaf has. Its siblings
+// are merged one by one, like any other leaves.
 
 // mergesMax bounds the words of one merge, because operations wait for it. The identity pages of so many words are not
 // much more than 1 MiB.
@@ -32,10 +32,10 @@ func (s *state) scanMerge(r format.Record) {
 	var m format.Merge
 	for i := range n {
 		r.Merge(i, &m)
-		if _, ok := s.needs.Path(v.mapTree, pages.WordShift, m.Block); !ok {
-			if leaf, _ := s.pg.MissingLeaf(v.mapTree, pages.WordShift, m.Block); leaf != 0 {
-				s.mayForget(v, m.Block, leaf)
-			}
+		if leaf, ok := s.needs.Path(v.mapTree, pages.WordShift, m.Block); ok {
+			s.scanSiblings(leaf)
+		} else if leaf, _ := s.pg.MissingLeaf(v.mapTree, pages.WordShift, m.Block); leaf != 0 {
+			s.mayForget(v, m.Block, leaf)
 		}
 		s.scanIdentity(BID(m.From))
 		s.scanIdentity(BID(m.To))
@@ -65,7 +65,7 @@ func (s *state) applyMerge(r format.Record) error {
 		}
 		(&neighbours{s: s}).addRef(BID(m.To))
 		format.PutWord(s.pg.Touch(leaf), slot, m.To)
-		s.unref(BID(m.From))
+		s.exchange(s.kinOf(leaf), slot, m.From, m.To)
 	}
 	return nil
 }

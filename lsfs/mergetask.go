@@ -67,7 +67,8 @@ func (s *state) stillMerges(volume vol.ID, m *format.Merge) (bool, error) {
 			s.mu.RUnlock()
 			return false, nil
 		}
-		s.needs.Path(v.mapTree, pages.WordShift, m.Block)
+		leaf, _ := s.needs.Path(v.mapTree, pages.WordShift, m.Block)
+		s.scanSiblings(leaf)
 		s.scanIdentity(BID(m.From))
 		s.scanIdentity(BID(m.To))
 		ok := false

@@ -217,8 +217,8 @@ func (s *Store) take() {
 		if op.Kind == OpClone {
 			work *= 2 // identities of two ranges
 		}
-		// In a shared leaf the identities of all its blocks change, even if the operation touches only some of them.
-		changed += min(int64(work)+2*format.WordsPerPage, s.pg.Pages())
+		// In a shared leaf the identities of all its blocks may change, even if the operation touches only some.
+		changed += min(s.identitiesMost(int64(work)+2*format.WordsPerPage), s.pg.Pages())
 		if len(b.ops) > 0 && (op.Kind == OpCopy) != (b.ops[0].Kind == OpCopy) {
 			limit = min(limit, target/2) // a host's write does not wait long for blocks of a resync
 		}

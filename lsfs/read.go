@@ -211,7 +211,8 @@ func (v *Volume) tryResolve(rc *readContext, first uint64, count int, index []ui
 			leafOf = no >> pages.WordShift
 			data, _, missing, _ = s.pg.Lookup(v.mapTree, pages.WordShift, no)
 			if rc.passing {
-				_, _, _, shared = s.pg.LeafOf(v.mapTree, no)
+				leaf, _, _, several := s.pg.LeafOf(v.mapTree, no)
+				shared = several || s.pg.Siblings(leaf).Any()
 			}
 		}
 		if missing != 0 {

@@ -33,7 +33,7 @@ type refCheck struct {
 type refStore interface {
 	entriesAt(i uint64, f func(page []byte, next uint64)) (next uint64, lost uint32, err error)
 	entriesEnd() uint64
-	eachMapLeaf(ctx context.Context, throttle readThrottle, skip func(leaf uint32) bool,
+	eachCountedLeaf(ctx context.Context, throttle readThrottle, skip func(leaf uint32) bool,
 		f func(v vol.ID, first uint64, leaf uint32, data []byte)) error
 	watchRefs(r *refPass)
 	correctCounts(wrong []wrongCount) (corrected, error)
@@ -137,6 +137,17 @@ func (k *refCheck) window(ctx context.Context, low BID, n uint64, live bool) (wr
 	if live {
 		r.live = make([]uint32, k.segs.Count())
 	}
+	// The read lock is enough to change r here: no other goroutine counts.
+	count := func(v vol.ID, first uint64, id uint32, leaf []byte) {
+		r.see(id)
+		for i := range format.WordsPerPage {
+			if w := BID(format.Word(leaf, i)).slot(); w >= uint64(low) && w-uint64(low) < n {
+				r.counts[w-uint64(low)]++
+			} else if w == uint64(unknownBlock) {
+				k.lost.note(Place{v, vol.BlockNo(first) + vol.BlockNo(i), 1})
+			}
+		}
+	}
 	k.core.watchRefs(r)
 	defer k.core.watchRefs(nil)
 	for walk := 0; ; walk++ {
@@ -144,18 +155,7 @@ func (k *refCheck) window(ctx context.Context, low BID, n uint64, live bool) (wr
 			return nil, errBusy
 		}
 		r.shared.Store(false)
-		// The read lock is enough to change r here: no other goroutine counts.
-		err := k.core.eachMapLeaf(ctx, k.pass.throttle, r.has, func(v vol.ID, first uint64, id uint32, leaf []byte) {
-			r.see(id)
-			for i := range format.WordsPerPage {
-				if w := BID(format.Word(leaf, i)).slot(); w >= uint64(low) && w-uint64(low) < n {
-					r.counts[w-uint64(low)]++
-				} else if w == uint64(unknownBlock) {
-					k.lost.note(Place{v, vol.BlockNo(first) + vol.BlockNo(i), 1})
-				}
-			}
-		})
-		if err != nil {
+		if err := k.core.eachCountedLeaf(ctx, k.pass.throttle, r.has, count); err != nil {
 			return nil, err
 		}
 		if !r.shared.Load() {

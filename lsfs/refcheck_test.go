@@ -31,7 +31,7 @@ func (c *countedStore) entriesAt(i uint64, f func([]byte, uint64)) (uint64, uint
 
 func (c *countedStore) entriesEnd() uint64 { return 4 }
 
-func (c *countedStore) eachMapLeaf(_ context.Context, _ readThrottle, skip func(uint32) bool,
+func (c *countedStore) eachCountedLeaf(_ context.Context, _ readThrottle, skip func(uint32) bool,
 	f func(vol.ID, uint64, uint32, []byte)) error {
 	if !skip(7) {
 		f(1, 0, 7, c.leaf[:])

@@ -7,9 +7,9 @@ import (
 )
 
 // refPass counts the references of a window of identities, and the live bytes of segments, while operations go on. The
-// core reports changes to it: touch marks an identity whose count changes, which is then not compared; moved corrects
-// the sum of a segment; share reports that a clone made a leaf reachable from another place, which the walk of the
-// maps may have passed. Guarded by Store.mu.
+// core reports changes to it: touch marks an identity whose count changes, or is now counted by another leaf. Such an
+// identity is not compared. moved corrects the sum of a segment. share reports that a clone made a leaf reachable from
+// another place, which the walk of the maps may have passed. Guarded by Store.mu.
 type refPass struct {
 	low     BID
 	counts  []uint32
@@ -41,6 +41,13 @@ func (r *refPass) unnamed(first uint64) bool {
 func (r *refPass) touch(b BID) {
 	if b = BID(b.slot()); r != nil && r.low <= b && uint64(b-r.low) < uint64(len(r.counts)) {
 		r.touched[(b-r.low)/64] |= 1 << ((b - r.low) % 64)
+	}
+}
+
+// touchAll is touch for all words of a leaf.
+func (r *refPass) touchAll(leaf []byte) {
+	for k := 0; r != nil && k < format.WordsPerPage; k++ {
+		r.touch(BID(format.Word(leaf, k)))
 	}
 }
 

@@ -15,7 +15,7 @@ type resting struct {
 	end        BID             // the slot behind the last one in use
 	dormant    map[uint64]bool // slots of identities that pins alone keep alive, or may keep alive
 	ids        uint32          // page ids given out, in use or free
-	directory  []format.Extent
+	directory  []pages.DirectoryPlace
 	root       []format.Extent
 
 	stored uint64 // identities

@@ -10,21 +10,30 @@ import (
 // programs cannot open the pool. RaiseRoot does not wait.
 func (s *Store) RaiseRoot(version uint32) {
 	version = min(version, format.RootVersion)
-	for {
-		was := s.ckpt.version.Load()
-		if version <= was {
-			return
-		}
-		if s.ckpt.version.CompareAndSwap(was, version) {
-			break
-		}
+	was := s.ckpt.version.Load()
+	for was < version && !s.ckpt.version.CompareAndSwap(was, version) {
+		was = s.ckpt.version.Load()
 	}
-	cuts, _ := s.ckpt.numbers()
-	s.ckpt.groupsFrom(cuts + 2)
+	s.ckpt.allowFamilies()
+	if was < min(version, format.RootOfGroups) {
+		cuts, _ := s.ckpt.numbers()
+		s.ckpt.groupsFrom(cuts + 2)
+	}
 }
 
-// rootOfGroups is the first version of roots whose pools may hold groups.
-const rootOfGroups = 5
+// setVersion chooses the version of the roots, while the store is opened.
+func (c *checkpointer) setVersion(version uint32) {
+	c.version.Store(version)
+	c.allowFamilies()
+}
+
+// allowFamilies lets leaves join families if the roots can hold them. It need not wait for a checkpoint: families leave
+// no trace in the log, so an older root and the log behind it stay valid.
+func (c *checkpointer) allowFamilies() {
+	if format.RootOfFamilies <= c.version.Load() {
+		c.s.pg.AllowFamilies()
+	}
+}
 
 // rootOfZstd is the first version of roots whose pools may hold single blocks that zstd compressed.
 const rootOfZstd = 4
@@ -32,7 +41,7 @@ const rootOfZstd = 4
 // groupsFrom allows groups of blocks from a checkpoint on: its root and the one before have the version that is
 // written now. If that version knows no groups, they stay forbidden.
 func (c *checkpointer) groupsFrom(checkpoint uint64) {
-	if c.version.Load() < rootOfGroups {
+	if c.version.Load() < format.RootOfGroups {
 		checkpoint = math.MaxUint64
 	}
 	c.groups.Store(checkpoint)

@@ -225,7 +225,7 @@ func (r *rotStore) items(n uint32) []item {
 			list = append(list, item{off: at(a), end: at(a) + format.PageSize, page: id})
 		}
 	}
-	for _, x := range append(r.pg.Directory(), r.ckpt.rootAt...) {
+	for _, x := range append(directoryOf(r.Store), r.ckpt.rootAt...) {
 		if x.Addr.Segment() == n {
 			list = append(list, item{off: at(x.Addr), end: at(x.Addr) + int64(x.Len), dir: true})
 		}
@@ -483,7 +483,7 @@ func TestRot(t *testing.T) {
 	for i := 0; ; i++ {
 		r.mu.RLock()
 		var places []format.Addr
-		for _, x := range append(r.pg.Directory(), r.ckpt.rootAt...) {
+		for _, x := range append(directoryOf(r.Store), r.ckpt.rootAt...) {
 			for off := uint32(0); off < x.Len; off += format.PageSize {
 				places = append(places, x.Addr+format.Addr(off))
 			}

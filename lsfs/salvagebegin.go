@@ -37,7 +37,7 @@ func (x *salvager) begin(s *Store) error {
 	pos := format.Position{Segment: format.NoSegment, Next: t.Take(t.LogClass()), Seq: newest + salvageJump,
 		Hash: [16]byte(drawn[8:]), Generation: binary.LittleEndian.Uint64(drawn[:])}
 	s.nextBID = 1
-	s.ckpt.version.Store(s.cfg.RootVersion)
+	s.ckpt.setVersion(s.cfg.RootVersion)
 	c := &s.ckpt
 	c.number, c.cuts, c.done, c.wanted = x.old.Checkpoint, x.old.Checkpoint, x.old.Checkpoint, x.old.Checkpoint
 	s.ckpt.groupsFrom(x.old.Checkpoint + 2)

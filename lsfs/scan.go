@@ -25,7 +25,7 @@ func (s *state) target(kind format.RecordKind, h format.OpHead) (*Volume, error)
 //
 // For a leaf that is shared, it depends on how much of the leaf is in the range:
 //
-//   - A part: the leaf will be copied, so the pages of all its identities are held.
+//   - A part: the leaf will be copied. If the copy will not join its family, the pages of all its identities are held.
 //   - All of it: the leaf will leave this map. Its identities are needed only if this may remove its last parent.
 //     That is impossible if the leaf has more than slots parents, as at most slots of them go between this scan and
 //     the change. It is also impossible if a page above the leaf is shared: copying that page first adds a parent.
@@ -36,32 +36,32 @@ func (s *state) target(kind format.RecordKind, h format.OpHead) (*Volume, error)
 // the shared leaves of which everything is held already.
 func (s *state) scanRange(v *Volume, start, end uint64, slots uint32) {
 	for i := start; i < end; {
-		leaf, span, shared, ok := s.needs.Inner(v.mapTree, i)
+		leaf, span, above, ok := s.needs.Inner(v.mapTree, i)
 		from, stop := i, min(end, pages.NextSpan(i, max(span, pages.WordShift)))
 		i = stop
-		if !ok || leaf == 0 {
+		if !ok || leaf == 0 || s.known[leaf] {
 			continue
 		}
 		parents := s.pg.Parents(leaf)
 		whole := from%format.WordsPerPage == 0 && stop == pages.NextSpan(from, pages.WordShift)
+		stays := parents > slots || above && slots != pages.ParentsMax
+		if whole && stays && (s.pg.Counted(leaf) || s.gaps.has(leaf)) {
+			continue
+		}
+		missing := len(s.needs.Missing)
+		s.scanFamily(leaf)
 		if s.gaps.has(leaf) && (whole || v.mixed()) {
 			continue
 		}
-		copied := false
-		if parents > 1 || shared {
-			if copied = !whole; whole && (parents > slots || shared && slots != pages.ParentsMax) &&
-				s.pg.Counted(leaf) {
-				continue
-			}
+		s.mayForget(v, from, leaf)
+		shared := parents > 1 || above
+		// In a mixed copy an identity may be unreadable. Then a leaf must be able to leave its family: see detach.
+		all := s.detachable(leaf) || shared && (whole || !s.joinable(leaf) || s.gaps.tolerant && v.mixed())
+		if all {
 			from, stop = from&^(format.WordsPerPage-1), pages.NextSpan(from, pages.WordShift)
 		}
-		if s.known[leaf] {
-			continue
-		}
-		s.mayForget(v, from, leaf)
-		missing := len(s.needs.Missing)
-		s.scanWords(leaf, from, stop, !copied || v.mixed())
-		if s.known != nil && (parents > 1 || shared) && !s.gaps.tolerant && s.needs.Complete(missing) {
+		s.scanWords(leaf, from, stop, whole || v.mixed() || !shared && !s.pg.Siblings(leaf).Both())
+		if all && s.known != nil && !s.gaps.tolerant && s.needs.Complete(missing) {
 			s.known[leaf] = true
 		}
 	}

@@ -37,7 +37,7 @@ type blockStore interface {
 	entriesEnd() uint64
 	entry(b BID, e *format.Entry, f func()) (alive bool, err error)
 	blockAt(v vol.ID, no vol.BlockNo) (l suspect, err error)
-	eachMapLeaf(ctx context.Context, throttle readThrottle, skip func(leaf uint32) bool,
+	eachMapLeaf(ctx context.Context, throttle readThrottle,
 		f func(v vol.ID, first uint64, leaf uint32, data []byte)) error
 	cachedBlock(b BID, block []byte) bool
 	ReadFingerprint(ctx context.Context, fp *dedup.Fingerprint, buf []byte) (dedup.Block, error)
@@ -253,7 +253,7 @@ const placesMax = 16
 
 // findPlaces walks all maps and lists the places of the wanted identities.
 func (k *blockScrub) findPlaces(ctx context.Context, wanted map[BID][]Place) error {
-	err := k.core.eachMapLeaf(ctx, k.pass.throttle, nil, func(v vol.ID, first uint64, _ uint32, leaf []byte) {
+	err := k.core.eachMapLeaf(ctx, k.pass.throttle, func(v vol.ID, first uint64, _ uint32, leaf []byte) {
 		for i := range format.WordsPerPage {
 			w := BID(format.Word(leaf, i))
 			places, ok := wanted[w]

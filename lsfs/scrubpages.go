@@ -8,6 +8,7 @@ import (
 	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/lsfs/format"
+	"github.com/twinsan/twinsan/lsfs/pages"
 )
 
 // pageScrub proves and repairs metadata: superblocks, pages of maps and identities, the directory and the root.
@@ -23,7 +24,8 @@ type pageScrub struct {
 type metadataStore interface {
 	mendSuperblocks() (int, error)
 	holdPage(id uint32) (e format.DirEntry, clean bool, end uint32)
-	holdDirectory(j int) (x format.Extent, more bool)
+	directory() []pages.DirectoryPlace
+	holdDirectory(j int) format.Extent
 	holdRoot() []format.Extent
 	readPage(buf []byte, e format.DirEntry) error
 	mendPage(id uint32, buf []byte, e format.DirEntry, why error) error
@@ -94,19 +96,13 @@ func (k *pageScrub) directory(ctx context.Context) error {
 	page := device.AlignedBuffer(format.PageSize)
 	defer device.FreeAligned(page)
 	damaged := uint64(0)
-	for j := 0; ; j++ {
-		x, more := k.core.holdDirectory(j)
-		if !more {
-			break
-		}
-		if x.Addr == 0 {
-			continue
-		}
+	for _, d := range k.core.directory() {
+		x := k.core.holdDirectory(d.Number)
 		err := k.core.readPage(page, format.DirEntry{Addr: x.Addr, Sum: x.Sum})
 		k.segs.LetGo(x.Addr)
 		if err != nil {
 			damaged++
-			k.core.rewriteDirectory(j, x.Addr)
+			k.core.rewriteDirectory(d.Number, x.Addr)
 		}
 		if err := k.pass.throttle(ctx, format.PageSize, 0); err != nil {
 			return err

@@ -169,23 +169,10 @@ func (s *state) shedTree(t *pages.Tree, versions bool, budget *uint64) (blocks u
 	}
 	if !versions {
 		was := len(s.needs.Missing)
-		if data := pg.Data(id); data == nil && s.gaps.has(id) {
-			s.leak()
-		} else if data == nil {
-			s.needs.Add(id)
-		} else {
-			s.scanWords(id, 0, format.WordsPerPage, true)
-			if len(s.needs.Missing) == was {
-				for k := range format.WordsPerPage {
-					if w := format.Word(data, k); w != 0 {
-						s.unref(BID(w))
-					}
-				}
-			}
-		}
-		if len(s.needs.Missing) > was {
+		if s.scanRelease(id); len(s.needs.Missing) > was {
 			return 0
 		}
+		s.release(id)
 		blocks = uint64(pg.Count(id))
 	}
 	spend(shedLeaf)

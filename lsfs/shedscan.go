@@ -18,9 +18,7 @@ func (s *state) requireShed(v *Volume, budget uint64) error {
 	for i := 0; i < len(w.leaves) && err == nil; i++ {
 		s.nextRound()
 		err = s.requirePages(func() error {
-			if !s.gaps.has(w.leaves[i]) {
-				s.scanWords(w.leaves[i], 0, format.WordsPerPage, true)
-			}
+			s.scanRelease(w.leaves[i])
 			return nil
 		})
 	}
@@ -38,16 +36,13 @@ func (s *state) fetchShed(v *Volume, leaves int64) {
 			return append(missing, w.missing)
 		}
 		for _, leaf := range w.leaves {
-			data := s.pg.Data(leaf)
-			if data == nil {
-				missing = append(missing, leaf)
+			was := len(missing)
+			if missing = s.appendMissingFamily(missing, leaf); len(missing) > was {
 				continue
 			}
-			for k := range format.WordsPerPage {
-				if b := BID(format.Word(data, k)); b != 0 {
-					_, _, page := entries.entryOf(b)
-					missing = appendPage(missing, page)
-				}
+			for b := range s.residentKin(leaf).ending(s.pg.Data(leaf)) {
+				_, _, page := entries.entryOf(b)
+				missing = appendPage(missing, page)
 			}
 		}
 		return missing

@@ -127,8 +127,12 @@ func (r *room) span() int32 {
 func (r *room) reserve() int32 {
 	pages := r.state.pg.DirtyPages() + r.cut.Left()
 	size := int64(r.state.segs.Bytes)
-	return int32(reserveSegments + (pageBytes(min(pieceMost,
-		r.state.pg.Pages()))+2*(pages+pages/64)*format.PageSize)/size)
+	return int32(reserveSegments + (r.pieceBytes()+2*(pages+pages/64)*format.PageSize)/size)
+}
+
+// pieceBytes is the room for the pages that the next piece of work may make dirty.
+func (r *room) pieceBytes() int64 {
+	return pageBytes(min(r.state.identitiesMost(pieceMost), r.state.pg.Pages()))
 }
 
 // movedPages estimates how many identity pages change when so many live bytes of blocks move.
@@ -158,8 +162,8 @@ func (r *room) unused() int64 { return int64(r.state.segs.Free()) * int64(r.stat
 func (r *room) writable() int64 { return r.freeBytes() + r.rests[streamPages].Load() }
 
 const (
-	// pieceMost bounds the pages that become dirty in a piece of work that cannot be divided: an operation on one block
-	// of a shared leaf, a leaf that is shed, or the moves of one task.
+	// pieceMost bounds the blocks in a piece of work that cannot be divided: an operation on one block of a shared
+	// leaf, a leaf that is shed, or the moves of one task.
 	pieceMost = max(movesPerTask, format.WordsPerPage)
 	// cleanSegments are what other writers take while a segment is cleaned: the log, the streams, and the small parts
 	// of checkpoints. Moves stop at moveSegments, which leaves enough to clean a segment that holds pages. Other
@@ -172,8 +176,7 @@ const (
 // tight says whether the room might not suffice for the dirty pages and those of one more piece of work. The holder of
 // the committing role then waits for checkpoints (relieve).
 func (r *room) tight() bool {
-	return r.unused() < r.unwritten()+pageBytes(min(pieceMost,
-		r.state.pg.Pages()))+tightSegments*int64(r.state.segs.Bytes)
+	return r.unused() < r.unwritten()+r.pieceBytes()+tightSegments*int64(r.state.segs.Bytes)
 }
 
 // spent says whether nothing is freed until a scrub has verified the reference counts, and the last free segments are
@@ -213,8 +216,7 @@ func (r *room) reclaimable() bool {
 	return false
 }
 
-// roomToShed is how many map leaves can be shed with the room that there is, but not above most. In the worst case the
-// 512 identities of a leaf are on as many pages.
+// roomToShed is how many map leaves can be shed with the room that there is, but not above most.
 func (r *room) roomToShed(most int64) int64 {
 	spare := int64(tightSegments + 1)
 	if r.shortage.full.Load() {
@@ -224,7 +226,7 @@ func (r *room) roomToShed(most int64) int64 {
 	if pageBytes(r.state.pg.Pages()) <= room {
 		return most
 	}
-	return max(0, min(most, room/pageBytes(format.WordsPerPage)))
+	return max(0, min(most, room/pageBytes(r.state.identitiesMost(format.WordsPerPage))))
 }
 
 // short says whether operations must wait for the cleaner.

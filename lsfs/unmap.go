@@ -61,10 +61,7 @@ func (s *state) applyUnmap(r format.Record, from uint64, cut func(done uint64) e
 				continue
 			}
 			for leafEnd := min(stop, pages.NextSpan(at, pages.WordShift)); at < leafEnd; at++ {
-				if old := s.pg.SetWord(&v.mapTree, at, 0); old != 0 {
-					*v.counter(at) -= min(*v.counter(at), 1)
-					s.unref(BID(old))
-				}
+				s.setWord(v, at, 0)
 			}
 		}
 		if r.Kind != format.RecordUnmap {

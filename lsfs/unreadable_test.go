@@ -151,6 +151,9 @@ func TestUnreadableSole(t *testing.T) {
 func TestUnreadableMixed(t *testing.T) {
 	for _, identities := range []bool{false, true} {
 		r := newRig(t, 3, 32<<20)
+		if identities {
+			r.cfg.RootVersion = format.RootOfGroups // a copy that joins a family would not need them
+		}
 		s := r.start()
 		mustCreate(t, s, 1, 2048)
 		c := newClient(t, s)
@@ -526,12 +529,16 @@ func TestUnreadableGivenBack(t *testing.T) {
 	}
 }
 
-// TestUnreadableBatch clones a leaf and overwrites a block of it, or of its source, in one commit. That takes
-// references to all blocks of the leaf, and one page of these cannot be read: the write is refused, and the store
-// goes on.
+// TestUnreadableBatch clones a leaf and overwrites a block of it, or of its source, in one commit. One page of
+// the leaf's identities cannot be read. Without families the write takes references to all of them: it is refused, and
+// the store goes on. With families it succeeds.
 func TestUnreadableBatch(t *testing.T) {
-	for _, to := range []vol.ID{1, 2} {
+	for i := range 4 {
+		to, families := vol.ID(1+i%2), i >= 2
 		r := newRig(t, 3, 32<<20)
+		if !families {
+			r.cfg.RootVersion = format.RootOfGroups
+		}
 		s := r.start()
 		mustCreate(t, s, 1, format.WordsPerPage)
 		mustCreate(t, s, 2, format.WordsPerPage)
@@ -559,7 +566,7 @@ func TestUnreadableBatch(t *testing.T) {
 		if err := <-done; err != nil {
 			t.Fatal(err)
 		}
-		if err := <-done; !errors.As(err, &damage) || s.Failure() != nil {
+		if err := <-done; families && err != nil || !families && !errors.As(err, &damage) || s.Failure() != nil {
 			t.Fatalf("%v; %v", err, s.Failure())
 		}
 		mustClose(t, s)

@@ -11,6 +11,7 @@ import (
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/format"
+	"github.com/twinsan/twinsan/vol"
 )
 
 // openSample returns what opens a pool from its image, again and again.
@@ -139,4 +140,29 @@ func TestOpenRoot4(t *testing.T) { openCold(t, "testdata/pool-root4.gz", dedup.Z
 func TestOpenRoot5(t *testing.T) {
 	t.Parallel()
 	openCold(t, "testdata/pool-root5.gz", dedup.ZstdGroup, dedup.ZstdGroup)
+}
+
+// TestOpenRoot6 opens a pool with families. Its volume got 600 blocks. Then, three times, a snapshot was taken and 20
+// blocks in two leaves were overwritten. The last writes are in the log.
+func TestOpenRoot6(t *testing.T) {
+	t.Parallel()
+	s := openSample(t, "testdata/pool-root6.gz")()
+	want := make([]uint64, 1024)
+	fill := func(at int, first uint64, n int) {
+		for i := range n {
+			want[at+i] = first + uint64(i)
+		}
+	}
+	fill(0, 1, 600)
+	if n := s.pg.YoungerPages(); n != 6 {
+		t.Errorf("%d leaves have an elder, want 6", n)
+	}
+	for i := range 3 {
+		mustEqualAs(t, &s.Snapshot(vol.ID(10+i)).content, want, small)
+		fill(500+5*i, uint64(1000*(i+1)), 20)
+	}
+	mustEqualAs(t, s.Volume(1), want, small)
+	mustCheck(t, s)
+	mustGiveBack(t, s)
+	mustClose(t, s)
 }

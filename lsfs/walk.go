@@ -15,13 +15,25 @@ import (
 type readThrottle func(ctx context.Context, n int, took time.Duration) error
 
 // eachMapLeaf calls f for the leaves of all maps: those of volumes and snapshots, and those that are about to be shed.
-// f runs under the read lock and gets the leaf as it is at that moment. skip, which may be nil, excludes leaves before
-// they are read. A page with several parents is walked once. Leaves that are read for the walk do not stay in RAM. The
-// walk goes on after a page that cannot be read, and returns the first such error at the end.
-func (c core) eachMapLeaf(ctx context.Context, throttle readThrottle, skip func(leaf uint32) bool,
+// f runs under the read lock and gets the leaf as it is at that moment. A page with several parents is walked once.
+// Leaves that are read for the walk do not stay in RAM. The walk goes on after a page that cannot be read, and returns
+// the first such error at the end.
+func (c core) eachMapLeaf(ctx context.Context, throttle readThrottle,
+	f func(v vol.ID, first uint64, leaf uint32, data []byte)) error {
+	return c.walkMaps(ctx, c.leafWalk(throttle, f))
+}
+
+// eachCountedLeaf is eachMapLeaf for a caller that counts references: f gets a leaf without the words that its elder
+// counts. skip excludes leaves before they are read.
+func (c core) eachCountedLeaf(ctx context.Context, throttle readThrottle, skip func(leaf uint32) bool,
 	f func(v vol.ID, first uint64, leaf uint32, data []byte)) error {
 	w := c.leafWalk(throttle, f)
-	w.skip = skip
+	w.skip, w.counted = skip, make([]byte, format.PageSize)
+	return c.walkMaps(ctx, w)
+}
+
+// walkMaps walks all maps, and closes w.
+func (c core) walkMaps(ctx context.Context, w *leafWalk) error {
 	defer w.close()
 	for _, v := range c.holders() {
 		for k := -1; ; k++ {
@@ -45,7 +57,7 @@ func (c core) eachMapLeaf(ctx context.Context, throttle readThrottle, skip func(
 
 // leafWalk walks maps leaf by leaf, for a caller that goes from volume to volume itself.
 func (c core) leafWalk(throttle readThrottle, f func(v vol.ID, first uint64, leaf uint32, data []byte)) *leafWalk {
-	return &leafWalk{s: c.Store, f: f, throttle: throttle, buf: device.AlignedBuffer(format.PageSize),
+	return &leafWalk{s: c.Store, f: f, throttle: throttle, buf: device.AlignedBuffer(2 * format.PageSize),
 		done: make(map[uint32]bool)}
 }
 
@@ -56,7 +68,8 @@ type leafWalk struct {
 	skip       func(uint32) bool
 	f          func(vol.ID, uint64, uint32, []byte)
 	throttle   readThrottle
-	buf        []byte // aligned
+	buf        []byte // aligned: a leaf and its elder
+	counted    []byte // a leaf without the words that its elder counts; nil: f gets all words
 	unreadable error
 
 	// Shared pages above the leaves: done holds the pages that were walked completely, inside the pages that the walk
@@ -131,7 +144,7 @@ func (w *leafWalk) step(ctx context.Context, v *Volume, k int, i uint64) (next u
 		}
 		return s.Failure()
 	}
-	var have format.DirEntry // what buf holds
+	own, elder := walkedPage{buf: w.buf[:format.PageSize]}, walkedPage{buf: w.buf[format.PageSize:]}
 	for {
 		if err := ctx.Err(); err != nil {
 			return 0, err
@@ -155,15 +168,16 @@ func (w *leafWalk) step(ctx context.Context, v *Volume, k int, i uint64) (next u
 			s.mu.RUnlock()
 			return next, nil
 		}
-		data, e := s.pg.Data(leaf), s.pg.Entry(leaf)
-		if data == nil && e.Addr != 0 && have == e {
-			data = w.buf
+		lacks, data := &own, own.content(s.pg, leaf)
+		if id := s.pg.Siblings(leaf).Elder; data != nil && id != 0 && w.counted != nil {
+			lacks, data = &elder, counted(w.counted, data, elder.content(s.pg, id))
 		}
 		if data != nil {
 			w.f(v.id, i&^(format.WordsPerPage-1), leaf, data)
 			s.mu.RUnlock()
 			return next, nil
 		}
+		e := lacks.wants
 		if !s.segs.Valid(e.Addr, format.PageSize) {
 			s.mu.RUnlock()
 			return next, lost(s.damages.report(corruptAt(s.segs, "page", e.Addr, e.Sum, 0, format.ErrInvalid)))
@@ -171,17 +185,34 @@ func (w *leafWalk) step(ctx context.Context, v *Volume, k int, i uint64) (next u
 		s.segs.Hold(e.Addr)
 		s.mu.RUnlock()
 		start := time.Now()
-		err := s.readPage(w.buf, e)
+		err := s.readPage(lacks.buf, e)
 		if err != nil {
-			err = s.repairPage(w.buf, e.Addr, e.Sum, err)
+			err = s.repairPage(lacks.buf, e.Addr, e.Sum, err)
 		}
 		s.segs.LetGo(e.Addr)
 		if err != nil {
 			return next, lost(err)
 		}
-		have = e
+		lacks.has = e
 		if err := w.throttle(ctx, format.PageSize, time.Since(start)); err != nil {
 			return 0, err
 		}
 	}
+}
+
+// walkedPage is a page that a walk reads for itself.
+type walkedPage struct {
+	buf        []byte
+	has, wants format.DirEntry // what buf holds, and what it should hold
+}
+
+// content returns the content of a page from RAM or from buf. If neither has it, wants says where to read it.
+func (p *walkedPage) content(pg *pages.Pager, id uint32) []byte {
+	if data := pg.Data(id); data != nil {
+		return data
+	}
+	if p.wants = pg.Entry(id); p.wants.Addr != 0 && p.has == p.wants {
+		return p.buf
+	}
+	return nil
 }

@@ -44,11 +44,13 @@ type Copy interface {
 	Blocks() uint64
 	Resize(ctx context.Context, blocks uint64) error
 	// Admit returns true if there is room for a write of these blocks. It does no I/O: overwritten blocks count as
-	// freed only if their metadata is in RAM, where Fingerprints leaves it.
+	// freed only if their metadata is in RAM, where ReadOld leaves it.
 	Admit(start vol.BlockNo, blocks []dedup.Block) bool
 	// Grows returns true if a write of these blocks takes more room than it frees. It counts as Admit does.
 	Grows(start vol.BlockNo, blocks []dedup.Block) bool
-	// AdmitUnmap does the same for an unmap, which needs room if metadata is shared.
+	// ReadOld reads the metadata on which Admit and Grows depend for an overwrite of a range. It blocks.
+	ReadOld(ctx context.Context, start vol.BlockNo, count uint32) error
+	// AdmitUnmap is Admit for an unmap, which needs room if metadata is shared.
 	AdmitUnmap(start vol.BlockNo, count uint32) bool
 	// Kept returns true if snapshots or clones refer to the content of a range, so that changing it
 	// frees nothing.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"sync/atomic"
 
-	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -73,7 +72,7 @@ func (s *space) fits(w *work) bool {
 // readOld brings the metadata of the blocks that w overwrites into RAM, and returns true if that worked. In a full pool
 // the room for w depends on them.
 func (s *space) readOld(c Copy, w *work) bool {
-	return c.Fingerprints(s.ctx, w.op.Start, make([]dedup.Fingerprint, len(w.op.Blocks))) == nil
+	return c.ReadOld(s.ctx, w.op.Start, uint32(len(w.op.Blocks))) == nil
 }
 
 // still returns ErrNoSpace if w had to wait for its range and this node's pool has no room for it any more. Each write

@@ -42,7 +42,10 @@ func (n *Node) onChange(s *cluster.State) {
 		}
 	}
 	if s.Cluster.FeatureLevel >= cluster.LevelGroups {
-		n.store.RaiseRoot(format.RootVersion)
+		n.store.RaiseRoot(format.RootOfGroups)
+	}
+	if s.Cluster.FeatureLevel >= cluster.LevelFamilies {
+		n.store.RaiseRoot(format.RootOfFamilies)
 	}
 	if s.Cluster.FeatureLevel >= cluster.LevelLost {
 		parts.replication.CarryLost()

@@ -39,11 +39,8 @@ func sampleRoot() *Root {
 		Dormant: []uint64{5, 6}, Live: []uint32{1, 2, 3}, Free: []byte{5},
 		Ages:  []SegmentAge{{7, 1}, {8, 2}, {1<<32 - 1, 0}},
 		Pages: 300, Directory: []Extent{{MakeAddr(1, 4096), PageSize, 1}, {MakeAddr(2, 4096), PageSize, 2}},
+		Elders: []Extent{{MakeAddr(2, 8192), PageSize, 3}},
 	}
-}
-
-func encodeRoot(r *Root) []byte {
-	return AppendDirectory(AppendRoot(nil, r), r.Pages, r.Directory)
 }
 
 func TestSuperblockRoundTrip(t *testing.T) {
@@ -75,10 +72,12 @@ func TestOtherVersions(t *testing.T) {
 			t.Fatalf("superblock of version %d: %v", version, err)
 		}
 	}
-	root := encodeRoot(sampleRoot())
 	for version := range uint32(RootVersion + 2) {
-		le.PutUint32(root[8:], version)
-		_, err := ParseRoot(root)
+		root := sampleRoot()
+		if root.Version = version; version < RootOfFamilies {
+			root.Elders = nil
+		}
+		_, err := ParseRoot(AppendRoot(nil, root))
 		if known := OldestRootVersion <= version && version <= RootVersion; known != (err == nil) ||
 			!known && !errors.Is(err, ErrInvalid) || errors.Is(err, ErrVersion) != (RootVersion < version) {
 			t.Fatalf("root of version %d: %v", version, err)
@@ -88,7 +87,7 @@ func TestOtherVersions(t *testing.T) {
 
 func TestRootRoundTrip(t *testing.T) {
 	want := sampleRoot()
-	b := encodeRoot(want)
+	b := AppendRoot(nil, want)
 	got, err := ParseRoot(b)
 	if err != nil || !reflect.DeepEqual(got, want) {
 		t.Fatalf("%v\n%+v\n%+v", err, got, want)
@@ -367,14 +366,14 @@ func FuzzRecords(f *testing.F) {
 // FuzzRoot leaves out the checksum, which stands in the superblock, so the fuzzer
 // sees the parser itself.
 func FuzzRoot(f *testing.F) {
-	f.Add(encodeRoot(sampleRoot()))
-	f.Add(encodeRoot(&Root{Version: RootVersion}))
+	f.Add(AppendRoot(nil, sampleRoot()))
+	f.Add(AppendRoot(nil, &Root{Version: RootVersion}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r, err := ParseRoot(b)
 		if err != nil {
 			return
 		}
-		again, err := ParseRoot(encodeRoot(r))
+		again, err := ParseRoot(AppendRoot(nil, r))
 		if err != nil || !reflect.DeepEqual(r, again) {
 			t.Fatalf("%v\n%+v\n%+v", err, r, again)
 		}

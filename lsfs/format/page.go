@@ -15,7 +15,7 @@ import (
 //	 0  fingerprint [32]
 //	32  address      u64   0: the identity is dead
 //	40  sum          u32   CRC32C of the stored bytes
-//	44  references   u32   map entries that name the identity
+//	44  references   u32   words of maps that name the identity and count (docs/disk-format.md)
 //	48  length       u16   stored bytes, 1..4096; of a group 8..28672
 //	50  encoding     u8
 //	51  index        u8    in a group; 0 of a block by itself; since root version 5
@@ -193,6 +193,29 @@ const (
 	// DirEntriesPerPage is the number of directory entries in one page.
 	DirEntriesPerPage = PageSize / dirEntrySize
 )
+
+// A page of elders belongs to the directory, since root version 6. It has a u32 for each of 1024 consecutive page ids:
+// the id of the elder sibling of that page, or 0.
+const (
+	// EldersPerPage is the number of pages that one page of elders describes.
+	EldersPerPage = PageSize / 4
+	// FirstElders is the number of the first page of elders among the pages of the directory. Part of the format.
+	FirstElders = 1 << 30
+)
+
+// PutElders encodes a page of elders.
+func PutElders(page []byte, elders *[EldersPerPage]uint32) {
+	for i, id := range elders {
+		binary.LittleEndian.PutUint32(page[i*4:], id)
+	}
+}
+
+// ParseElders decodes a page of elders.
+func ParseElders(page []byte, elders *[EldersPerPage]uint32) {
+	for i := range elders {
+		elders[i] = binary.LittleEndian.Uint32(page[i*4:])
+	}
+}
 
 // PutDirPage encodes 256 entries into a page.
 func PutDirPage(page []byte, entries []DirEntry) {

@@ -171,6 +171,7 @@ type Snapshot struct {
 //	segments x {age u32, stream u8}
 //	sharing, see appendSharing
 //	pages u32 (entries of the directory); directory pages u32 x {address u64, sum u32}
+//	since version 6: pages of elders u32 x {address u64, sum u32}
 //
 // Its extents in the superblock carry its checksum.
 type Root struct {
@@ -189,6 +190,7 @@ type Root struct {
 	Snapshots  []Snapshot
 	Pages      uint32
 	Directory  []Extent // Len is not stored: always a page
+	Elders     []Extent // the same; address 0, or missing at the end: all of its words are 0
 }
 
 // RootVersion is the newest. All from OldestRootVersion on are read, and written where that is asked for.
@@ -196,15 +198,17 @@ type Root struct {
 //	4  first release
 //	5  the root as in 4; blocks may be stored in groups (encoding 4), and each counts a share of
 //	   the live bytes of its segment
+//	6  pages of elders; a word of a leaf is no reference if the elder of the leaf has it in the same place
 const (
-	RootVersion       = 5
+	RootVersion       = RootOfFamilies
+	RootOfFamilies    = 6
+	RootOfGroups      = 5
 	OldestRootVersion = 4
 )
 
 var rootMagic = [8]byte{'T', 'W', 'I', 'N', 'R', 'O', 'O', 'T'}
 
-// AppendRoot encodes everything but the directory; AppendDirectory completes it. The version is
-// OldestRootVersion or newer.
+// AppendRoot encodes a root. Its version is OldestRootVersion or newer.
 func AppendRoot(b []byte, r *Root) []byte {
 	le := binary.LittleEndian
 	b = append(b, rootMagic[:]...)
@@ -243,7 +247,7 @@ func AppendRoot(b []byte, r *Root) []byte {
 		b = le.AppendUint32(b, n)
 	}
 	b = append(b, r.Free[:(len(r.Live)+7)/8]...)
-	return appendSharing(appendAges(b, r), r)
+	return appendDirectory(appendSharing(appendAges(b, r), r), r)
 }
 
 // SegmentAge guides the choice of the cleaner.
@@ -335,14 +339,23 @@ func (rd *reader) sharing(r *Root) {
 	}
 }
 
-// AppendDirectory appends the directory to a root made by AppendRoot.
-func AppendDirectory(b []byte, pages uint32, dir []Extent) []byte {
+func appendDirectory(b []byte, r *Root) []byte {
+	b = appendPlaces(binary.LittleEndian.AppendUint32(b, r.Pages), r.Directory)
+	if RootOfFamilies <= r.Version {
+		return appendPlaces(b, r.Elders)
+	}
+	if len(r.Elders) > 0 {
+		Invariant("REFS", "a root of version %d cannot hold families", r.Version)
+	}
+	return b
+}
+
+func appendPlaces(b []byte, list []Extent) []byte {
 	le := binary.LittleEndian
-	b = le.AppendUint32(b, pages)
-	b = le.AppendUint32(b, uint32(len(dir)))
-	for _, d := range dir {
-		b = le.AppendUint64(b, uint64(d.Addr))
-		b = le.AppendUint32(b, d.Sum)
+	b = le.AppendUint32(b, uint32(len(list)))
+	for _, x := range list {
+		b = le.AppendUint64(b, uint64(x.Addr))
+		b = le.AppendUint32(b, x.Sum)
 	}
 	return b
 }
@@ -408,6 +421,17 @@ func (r *reader) list(size int) int {
 	return int(n)
 }
 
+// places reads a list of the places of pages.
+func (r *reader) places() (list []Extent) {
+	if n := r.list(12); n > 0 {
+		list = make([]Extent, n)
+	}
+	for i := range list {
+		list[i] = Extent{Addr: Addr(r.u64()), Sum: r.u32(), Len: PageSize}
+	}
+	return list
+}
+
 // ParseRoot decodes a complete root.
 func ParseRoot(b []byte) (*Root, error) {
 	rd := &reader{b: b}
@@ -461,11 +485,9 @@ func ParseRoot(b []byte) (*Root, error) {
 	r.Ages = rd.ages(len(r.Live))
 	rd.sharing(r)
 	r.Pages = rd.u32()
-	if n := rd.list(12); n > 0 {
-		r.Directory = make([]Extent, n)
-	}
-	for i := range r.Directory {
-		r.Directory[i] = Extent{Addr: Addr(rd.u64()), Sum: rd.u32(), Len: PageSize}
+	r.Directory = rd.places()
+	if RootOfFamilies <= version {
+		r.Elders = rd.places()
 	}
 	if rd.bad || len(rd.b) != 0 {
 		return nil, fmt.Errorf("root: %d bytes do not parse: %w", len(b), ErrInvalid)
@@ -473,6 +495,9 @@ func ParseRoot(b []byte) (*Root, error) {
 	if want := (uint64(r.Pages) + DirEntriesPerPage - 1) / DirEntriesPerPage; want != uint64(len(r.Directory)) {
 		return nil, fmt.Errorf("root: %d pages need %d directory pages, has %d: %w", r.Pages, want, len(r.Directory),
 			ErrInvalid)
+	}
+	if uint64(r.Pages)+EldersPerPage <= uint64(len(r.Elders))*EldersPerPage {
+		return nil, fmt.Errorf("root: %d pages have %d pages of elders: %w", r.Pages, len(r.Elders), ErrInvalid)
 	}
 	return r, nil
 }

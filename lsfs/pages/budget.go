@@ -22,4 +22,6 @@ func (pg *Pager) Frames() int { return pg.max }
 func (pg *Pager) FrameBytes() int64 { return int64(len(pg.slabs)) * slabBytes }
 
 // TableBytes is the RAM of the page directory.
-func (pg *Pager) TableBytes() int64 { return int64(len(pg.pages)) * perPart * EntryBytes }
+func (pg *Pager) TableBytes() int64 {
+	return int64(len(pg.pages))*perPart*EntryBytes + pg.families.bytes()
+}

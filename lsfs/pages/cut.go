@@ -14,7 +14,7 @@ import (
 //	Begin                             the pages that are dirty become pages of the cut
 //	Sort                              they are put in order
 //	TakePages, PlacePages             until there are none left
-//	End                               the directory learns of pages that were dropped or shared
+//	End                               the directory learns of pages that were dropped or shared, and of families
 //	TakeDirectory, PlaceDirectory     until there are none left
 //
 // The next checkpoint uses the same Cut again. All but Begin belongs to the goroutine that writes checkpoints.
@@ -23,6 +23,7 @@ type Cut struct {
 	list     []uint32 // pages dirty or dead at the cut
 	tallies  []tally  // of each page in list
 	moved    []parentsOf
+	elders   []elderOf
 	drops    []uint32
 	end      uint32       // the id after the last one at the cut
 	next     int          // position in list, or in the pages of the directory
@@ -47,9 +48,6 @@ func (pg *Pager) Cut() *Cut { return &Cut{pg: pg} }
 // Left returns how many pages of the cut are not written yet. It needs no lock.
 func (c *Cut) Left() int64 { return c.left.Load() }
 
-// EndID is the id behind the last one at the cut.
-func (c *Cut) EndID() uint32 { return c.end }
-
 // Released lists the segments that lose a page when the checkpoint is durable, once for each page.
 func (c *Cut) Released() []uint32 { return c.released }
 
@@ -59,6 +57,7 @@ func (c *Cut) Begin() {
 	c.list, pg.dirty = pg.dirty, c.list[:0]
 	c.drops, c.moved, c.tallies, c.released, c.next = c.drops[:0], c.moved[:0], c.tallies[:0], c.released[:0], 0
 	c.taken = c.taken[:0]
+	c.elders, pg.families.changes = pg.families.changes, c.elders[:0]
 	for _, id := range pg.moved {
 		p := pg.page(id)
 		if p.flags&recount == 0 {
@@ -169,6 +168,7 @@ func (c *Cut) End() {
 		pg.entry(m.id).SetParents(m.parents)
 		pg.entryChanged(m.id)
 	}
+	pg.families.store(c.elders)
 	for len(pg.stood) < c.directoryPages() {
 		pg.stood = append(pg.stood, directoryPage{rewrite: true})
 	}
@@ -179,17 +179,29 @@ func (c *Cut) directoryPages() int {
 	return int((c.end + format.DirEntriesPerPage - 1) / format.DirEntriesPerPage)
 }
 
-// Directory returns the places of the directory pages of the cut, once they are written.
-func (c *Cut) Directory() []format.Extent { return c.pg.Directory()[:c.directoryPages()] }
+func (c *Cut) elderPages() int { return int((c.end + format.EldersPerPage - 1) / format.EldersPerPage) }
+
+// Describe puts the directory of the cut into a root, once its pages are written.
+func (c *Cut) Describe(root *format.Root) {
+	root.Pages, root.Elders = c.end, c.pg.families.places(c.elderPages())
+	root.Directory = make([]format.Extent, c.directoryPages())
+	for j := range root.Directory {
+		root.Directory[j] = c.pg.stood[j].at
+	}
+}
 
 // TakeDirectory copies the next pages of the directory that changed into buf, at most limit, and returns their
 // numbers: none when all are written.
 func (c *Cut) TakeDirectory(buf []byte, limit int) []uint32 {
 	c.taken = c.taken[:0]
-	for ; c.next < c.directoryPages() && len(c.taken) < limit; c.next++ {
-		if c.pg.stood[c.next].rewrite {
-			format.PutDirPage(buf[len(c.taken)*format.PageSize:][:format.PageSize], c.pg.entries(c.next))
-			c.taken = append(c.taken, uint32(c.next))
+	for ; c.next < c.directoryPages()+c.elderPages() && len(c.taken) < limit; c.next++ {
+		j := c.next
+		if c.directoryPages() <= j {
+			j += format.FirstElders - c.directoryPages()
+		}
+		if d := c.pg.directoryPage(j); d != nil && d.rewrite {
+			c.pg.putDirectory(buf[len(c.taken)*format.PageSize:][:format.PageSize], j)
+			c.taken = append(c.taken, uint32(j))
 		}
 	}
 	return c.taken
@@ -198,7 +210,7 @@ func (c *Cut) TakeDirectory(buf []byte, limit int) []uint32 {
 // PlaceDirectory records where the directory pages taken last were written, as PlacePages does.
 func (c *Cut) PlaceDirectory(base format.Addr, sums []uint32) {
 	for i, j := range c.taken {
-		d := &c.pg.stood[j]
+		d := c.pg.directoryPage(int(j))
 		if d.at.Addr != 0 {
 			c.released = append(c.released, d.at.Addr.Segment())
 		}

@@ -6,34 +6,60 @@ import (
 	"github.com/twinsan/twinsan/lsfs/format"
 )
 
-// directoryPage is a page of the page directory on a device.
+// directoryPage is a page of the page directory on a device. Pages of entries have numbers from 0 on, pages of elders
+// from format.FirstElders on.
 type directoryPage struct {
 	at      format.Extent
 	rewrite bool // the running or next checkpoint writes it
 }
 
-// Directory returns the places of the directory pages on the devices.
-func (pg *Pager) Directory() []format.Extent {
-	list := make([]format.Extent, len(pg.stood))
-	for j := range pg.stood {
-		list[j] = pg.stood[j].at
+// directoryPage returns page j of the directory, or nil.
+func (pg *Pager) directoryPage(j int) *directoryPage {
+	if j < len(pg.stood) {
+		return &pg.stood[j]
 	}
+	if j < format.FirstElders {
+		return nil
+	}
+	if p := pg.families.part(j - format.FirstElders); p != nil {
+		return &p.directoryPage
+	}
+	return nil
+}
+
+// DirectoryPlace is where a page of the directory stands on a device.
+type DirectoryPlace struct {
+	Number int
+	format.Extent
+}
+
+// Directory lists the pages of the directory that stand on the devices.
+func (pg *Pager) Directory() (list []DirectoryPlace) {
+	add := func(first, n int) {
+		for j := first; j < first+n; j++ {
+			if at := pg.DirectoryPage(j); at.Addr != 0 {
+				list = append(list, DirectoryPlace{j, at})
+			}
+		}
+	}
+	add(0, len(pg.stood))
+	add(format.FirstElders, len(pg.families.parts))
 	return list
 }
 
-// DirectoryPage returns the place of page j of the directory. ok is false behind the last one.
-func (pg *Pager) DirectoryPage(j int) (at format.Extent, ok bool) {
-	if len(pg.stood) <= j {
-		return format.Extent{}, false
+// DirectoryPage returns the place of page j of the directory. Its address is 0 if there is no such page.
+func (pg *Pager) DirectoryPage(j int) format.Extent {
+	if d := pg.directoryPage(j); d != nil {
+		return d.at
 	}
-	return pg.stood[j].at, true
+	return format.Extent{}
 }
 
 // RewriteDirectory makes a checkpoint write page j of the directory to another place, if the page is still at address
 // a.
 func (pg *Pager) RewriteDirectory(j int, a format.Addr) {
-	if j < len(pg.stood) && pg.stood[j].at.Addr == a {
-		pg.stood[j].rewrite = true
+	if d := pg.directoryPage(j); d != nil && d.at.Addr == a {
+		d.rewrite = true
 	}
 }
 
@@ -50,22 +76,44 @@ func (pg *Pager) entries(j int) []format.DirEntry {
 	return pg.dir[first/perPart][first%perPart:][:format.DirEntriesPerPage]
 }
 
-// Load begins to load the directory of a checkpoint, whose ids were below end. LoadDirectory follows for each page of
-// the directory, and then LoadPages.
-func (pg *Pager) Load(end uint32, directory []format.Extent) {
-	pg.n = max(end, 1)
-	pg.grow(pg.n)
-	pg.stood = make([]directoryPage, len(directory))
-	for j, x := range directory {
-		pg.stood[j].at = x
+// putDirectory encodes page j of the directory.
+func (pg *Pager) putDirectory(page []byte, j int) {
+	if j < format.FirstElders {
+		format.PutDirPage(page, pg.entries(j))
+	} else {
+		format.PutElders(page, &pg.families.parts[j-format.FirstElders].stored)
 	}
+}
+
+// Load begins to load the directory of a checkpoint, and returns the pages of that directory. LoadDirectory follows
+// for each of them, and then LoadPages.
+func (pg *Pager) Load(root *format.Root) []DirectoryPlace {
+	pg.n = max(root.Pages, 1)
+	pg.grow(pg.n)
+	pg.stood = make([]directoryPage, len(root.Directory))
+	var list []DirectoryPlace
+	for j, x := range root.Directory {
+		pg.stood[j].at = x
+		list = append(list, DirectoryPlace{j, x})
+	}
+	for n, x := range root.Elders {
+		if x.Addr != 0 {
+			pg.families.makePart(n).at = x
+			list = append(list, DirectoryPlace{format.FirstElders + n, x})
+		}
+	}
+	return list
 }
 
 // LoadDirectory loads the content of page j of the directory. With rewrite the next checkpoint writes that page to
 // another place.
 func (pg *Pager) LoadDirectory(j int, content []byte, rewrite bool) {
-	pg.stood[j].rewrite = rewrite
-	format.ParseDirPage(content, pg.entries(j))
+	pg.directoryPage(j).rewrite = rewrite
+	if j < format.FirstElders {
+		format.ParseDirPage(content, pg.entries(j))
+	} else {
+		format.ParseElders(content, &pg.families.parts[j-format.FirstElders].stored)
+	}
 }
 
 // ClearTable writes zeros to the page table, which is empty between Load and LoadPages. So LoadPages does not wait for
@@ -101,5 +149,5 @@ func (pg *Pager) LoadPages(take func(format.Addr) bool) error {
 		}
 		pg.nAlive.Add(1)
 	}
-	return nil
+	return pg.loadFamilies()
 }

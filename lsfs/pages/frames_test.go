@@ -17,7 +17,7 @@ func TestFramesStayBounded(t *testing.T) {
 			at, content := format.MakeAddr(1, 0), make([]byte, format.PageSize)
 			pg := New(&mu, &memory{pages: map[format.Addr][]byte{at: content}}, frames*format.PageSize)
 			defer pg.Close()
-			pg.Load(2*frames, nil)
+			pg.Load(&format.Root{Pages: 2 * frames})
 			for id := uint32(1); id < pg.End(); id++ {
 				*pg.entry(id) = format.DirEntry{Addr: at, Sum: format.Checksum(content), Kind: format.WordPage, Refs: 1}
 			}

@@ -4,12 +4,13 @@ import "github.com/twinsan/twinsan/lsfs/format"
 
 // Info is what the pager knows about a page.
 type Info struct {
-	Kind    format.PageKind
-	Parents uint32 // places that lead to it
-	Count   uint16 // words that are not zero, or live entries
-	Slots   Slots  // of a resident identity page
-	Alive   bool
-	Dirty   bool
+	Kind     format.PageKind
+	Parents  uint32 // places that lead to it
+	Count    uint16 // words that are not zero, or live entries
+	Slots    Slots  // of a resident identity page
+	Siblings Siblings
+	Alive    bool
+	Dirty    bool
 	// Written: the directory entry of the page agrees with these values.
 	Written bool
 }
@@ -18,7 +19,7 @@ type Info struct {
 func (pg *Pager) Info(id uint32) Info {
 	p := pg.page(id)
 	info := Info{Kind: p.kind, Parents: p.parents, Count: p.count, Alive: p.flags&alive != 0, Dirty: p.flags&dirty != 0,
-		Written: p.flags&(dirty|recount) == 0}
+		Written: p.flags&(dirty|recount) == 0, Siblings: pg.Siblings(id)}
 	if p.frame != 0 {
 		info.Slots = pg.slots[p.frame]
 	}

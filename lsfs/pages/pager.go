@@ -62,6 +62,8 @@ type Pager struct {
 	moved []uint32            // clean pages whose parents changed since the last cut
 	stood []directoryPage     // the pages of the directory, with their places
 
+	families families
+
 	frames
 	round uint64 // round of the committing role: pages held in it stay
 
@@ -99,6 +101,7 @@ func New(mu *sync.RWMutex, disks Disks, bytes int64) *Pager {
 
 func (pg *Pager) clear() {
 	pg.pages, pg.dir, pg.ids, pg.dirty, pg.moved, pg.stood = nil, nil, nil, nil, nil, nil
+	pg.families.clear()
 	pg.frames = frames{max: pg.max}
 	pg.n, pg.round = 1, 1
 	for _, n := range []*atomic.Int64{&pg.nDirty, &pg.nUsed, &pg.nAlive, &pg.nEntries, &pg.nShared} {
@@ -236,12 +239,13 @@ func (pg *Pager) SetParents(id uint32, n uint32) {
 // SetCount sets the number of words of a page that are not zero.
 func (pg *Pager) SetCount(id uint32, n uint16) { pg.page(id).count = n }
 
-// Drop deletes a page. A clean page need not be resident.
+// Drop deletes a page, which leaves its family. A clean page need not be resident.
 func (pg *Pager) Drop(id uint32) {
 	p := pg.page(id)
 	if p.parents != 1 {
 		format.Invariant("REFS", "page %d is dropped but has %d parents", id, p.parents)
 	}
+	pg.Leave(id)
 	if p.frame != 0 {
 		if p.flags&cut != 0 {
 			p.old = p.frame // the checkpoint still writes it

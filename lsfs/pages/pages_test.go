@@ -83,6 +83,17 @@ func checkpoint(m *memory, c *Cut, change func()) {
 	}
 }
 
+// load makes a pager of the last checkpoint.
+func load(m *memory, c *Cut) (*Pager, error) {
+	var root format.Root
+	c.Describe(&root)
+	pg := New(&sync.RWMutex{}, m, 0)
+	for _, d := range pg.Load(&root) {
+		pg.LoadDirectory(d.Number, m.pages[d.Addr], false)
+	}
+	return pg, pg.LoadPages(func(a format.Addr) bool { return m.pages[a] != nil })
+}
+
 // read is the content of a tree of words.
 func read(t *testing.T, pg *Pager, tree Tree) map[uint64]uint64 {
 	t.Helper()
@@ -161,12 +172,8 @@ func TestCutIsOneMoment(t *testing.T) {
 			then[i] = w
 		}
 		checkpoint(m, c, change)
-		loaded := New(&mu, m, 0)
-		loaded.Load(c.EndID(), c.Directory())
-		for j, x := range c.Directory() {
-			loaded.LoadDirectory(j, m.pages[x.Addr], false)
-		}
-		if err := loaded.LoadPages(func(a format.Addr) bool { return m.pages[a] != nil }); err != nil {
+		loaded, err := load(m, c)
+		if err != nil {
 			t.Fatal(err)
 		}
 		mustEqual(t, "loaded", read(t, loaded, at), then)

@@ -9,7 +9,7 @@ import "github.com/twinsan/twinsan/lsfs/format"
 // in parts.
 //
 // REFS: the references in a leaf count once, however many ways lead to the leaf. So a copy of a page above the leaves
-// changes no reference count. A copy of a leaf adds one reference to each identity in the leaf.
+// changes no reference count. The caller of CopyPage counts the references of a copied leaf.
 
 // Own replaces the shared pages on the way to index i of a tree of words by copies for this tree alone, from the top
 // down to level low (0: the leaf, which must hold no identities). It stops where the tree has no page. The path must

@@ -58,12 +58,13 @@ type (
 
 // The constants of these values.
 const (
-	FeatureLevel = state.FeatureLevel
-	LevelGroups  = state.LevelGroups
-	LevelLost    = state.LevelLost
-	LevelMissed  = state.LevelMissed
-	LevelDoors   = state.LevelDoors
-	LevelFilling = state.LevelFilling
+	FeatureLevel  = state.FeatureLevel
+	LevelGroups   = state.LevelGroups
+	LevelLost     = state.LevelLost
+	LevelMissed   = state.LevelMissed
+	LevelDoors    = state.LevelDoors
+	LevelFamilies = state.LevelFamilies
+	LevelFilling  = state.LevelFilling
 
 	RoleData    = state.RoleData
 	RoleWitness = state.RoleWitness

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -65,6 +66,14 @@ func (r *rig) live() (n int64) {
 		}
 	}
 	return n
+}
+
+// hasFamilies says whether leaves share references in the pool of a node that does not run.
+func (r *rig) hasFamilies(node string) bool {
+	r.Helper()
+	out, err := lab.Run(r.ctx, *program, "store", "dump", "--config", filepath.Join(r.c.Dir, node, "twinsan.toml"))
+	r.must(err, "store dump")
+	return strings.Contains(string(out), "families: ")
 }
 
 // TestSnapshot takes snapshots of two volumes at one moment under verified load, while owners are
@@ -136,6 +145,12 @@ func TestSnapshot(t *testing.T) {
 		loads[name].stop()
 		r.must(r.c.CheckEqual(r.ctx, name), "check %s", name)
 	}
+	r.demo("stop", "b")
+	if !r.hasFamilies("b") {
+		t.Error("the leaves that were copied for the snapshots share no references")
+	}
+	r.demo("start", "b")
+	r.must(r.c.WaitHealthy(r.ctx, 2*time.Minute), "b is back")
 
 	// No snapshot is pending or incomplete, and every clone has the right content.
 	var page struct {

@@ -63,6 +63,12 @@ func TestUpgrade(t *testing.T) {
 		return info.Level, info.Known
 	}
 	first, _ := level()
+	snapshot := func(name string) {
+		t.Helper()
+		r.cli("snapshot", "create", name, "--volume", "demo")
+		load.progress(200, 30*time.Second)
+	}
+	snapshot("older")
 
 	// Side by side: each version owns, and is killed while it does.
 	change("b", *program, "upgraded")
@@ -79,6 +85,7 @@ func TestUpgrade(t *testing.T) {
 	change("w", *program, "upgraded")
 	change("a", *program, "upgraded")
 	// The way back is open until the level is raised.
+	snapshot("upgraded")
 	change("b", older, "gone back")
 	change("b", *program, "upgraded again")
 	r.must(r.c.CheckEqual(r.ctx, "demo"), "volume check, upgraded")
@@ -91,10 +98,14 @@ func TestUpgrade(t *testing.T) {
 			t.Errorf("level %d after upgrade apply, this version knows %d", at, known)
 		}
 		healthy("level raised")
+		snapshot("raised")
 		// From here on there is no way back: the older version does not take part, and names the
 		// reason.
 		r.cli("node", "maintenance", "b", "enter")
 		r.demo("stop", "b")
+		if !r.hasFamilies("b") {
+			t.Error("the pool does not use the new level")
+		}
 		r.c.Binary = older
 		// It may run until it hears of the level.
 		_, err := r.c.Demo(r.ctx, "start", "b")

@@ -505,6 +505,10 @@ func (c *localCopy) Fingerprints(_ context.Context, start vol.BlockNo, dst []ded
 	})
 }
 
+func (c *localCopy) ReadOld(ctx context.Context, start vol.BlockNo, count uint32) error {
+	return c.Fingerprints(ctx, start, make([]dedup.Fingerprint, count))
+}
+
 func (c *localCopy) Extents(_ context.Context, start, end vol.BlockNo, dst []lsfs.Extent) ([]lsfs.Extent, error) {
 	dst = dst[:0]
 	err := c.with(func(v *diskVolume) error {

@@ -14,7 +14,7 @@ import (
 )
 
 // snapshots measures the cost of a snapshot for later writes: the first write to each leaf of the
-// map copies the leaf, and adds a reference to all of its blocks.
+// map copies the leaf.
 func snapshots(args []string) error {
 	f := flag.NewFlagSet("snapshots", flag.ExitOnError)
 	dir := f.String("dir", "bin/space", "directory of the pool, on the disk to measure")

@@ -25,10 +25,11 @@ import "fmt"
 //	11 encoding 11: volumes that are being filled; snapshots that are deleted by themselves; other clusters, and the
 //	   volumes that are replicated there; backups; receivers of alerts are changed in place. Resyncs that send the
 //	   blocks which a replica has missed (Y11)
+//	12 pools in which copies of a map's leaf share their references (root version 6)
 const (
 	// FeatureLevel is the highest level that this program knows. A node refuses to
 	// run in a cluster of a higher one.
-	FeatureLevel = 11
+	FeatureLevel = 12
 	// levelReplicas is the level of everything in encoding 3.
 	levelReplicas = 2
 	// levelResync is the level of everything in encoding 4.
@@ -58,6 +59,8 @@ const (
 	LevelFilling = 11
 	// LevelMissed is the first level at which resyncs send replicas the blocks that they missed (Y11).
 	LevelMissed = 11
+	// LevelFamilies is the first level at which nodes write pools of root version 6.
+	LevelFamilies = 12
 )
 
 // levelAccounts is the level of SetAccount and RemoveAccount.
