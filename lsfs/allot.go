@@ -75,6 +75,10 @@ const (
 	// nearMost is the length in blocks up to which an overwrite gets identities close to the old ones. The identities
 	// of longer overwrites fill pages of their own.
 	nearMost = 16
+	// spreadMost is the number of pages up to which the identities of a leaf may spread, for overwrites of blocks that
+	// a snapshot keeps. A leaf that was written in order has 8. Most leaves get few writes between two snapshots: for
+	// these a page nearby would be two more reads and one more write.
+	spreadMost = 20
 	// nearGeneration is the highest generation that allotNear uses up, as it needs one for each identity. The rest is
 	// for slots that are given out page by page.
 	nearGeneration = generationMax / 2
@@ -82,7 +86,7 @@ const (
 
 // allotNear returns a new identity for block i of map t, which is overwritten. It takes a free slot on the page of the
 // old identity. If snapshots or clones keep that page full, it takes one on the page of the newest identity in the same
-// map leaf. If that page is full too, it begins a new identity page for this leaf alone.
+// map leaf. If that page is full too, it begins a new identity page for this leaf alone. But see spreadMost.
 func (s *allotter) allotNear(t pages.Tree, i uint64) (BID, error) {
 	for {
 		s.needs.Reset()
@@ -158,6 +162,10 @@ func (s *allotter) near(t pages.Tree, i uint64) (b BID, alone uint32) {
 	if old == 0 {
 		return 0, 0
 	}
+	kept := shared || s.pg.Parents(leaf) > 1 || s.residentKin(leaf).mayName(word, uint64(old)) > 0
+	if kept && s.pg.FamiliesAllowed() && identitySpread(data) < spreadMost {
+		return 0, 0
+	}
 	id := s.holdPage(old.slot())
 	if id == 0 {
 		return 0, 0
@@ -166,8 +174,7 @@ func (s *allotter) near(t pages.Tree, i uint64) (b BID, alone uint32) {
 		return b, 0
 	}
 	refs := format.EntryRefs(format.EntryAt(s.pg.Data(id), int(old.slot()%format.EntriesPerPage)))
-	shared = shared || s.pg.Parents(leaf) > 1 || s.residentKin(leaf).mayName(word, uint64(old)) > 0
-	if !shared && (refs == 1 || !s.keeps()) {
+	if !kept && (refs == 1 || !s.keeps()) {
 		return 0, 0 // the overwrite frees the old slot for the next one, or only an equal block keeps it
 	}
 	newest := uint64(0)
@@ -181,6 +188,15 @@ func (s *allotter) near(t pages.Tree, i uint64) (b BID, alone uint32) {
 		return b, 0
 	}
 	return 0, leaf
+}
+
+// identitySpread estimates on how many pages the identities of a leaf are. It is good up to some 30.
+func identitySpread(leaf []byte) int {
+	on := uint64(0)
+	for k := range format.WordsPerPage {
+		on |= 1 << (format.Word(leaf, k) / format.EntriesPerPage % 64)
+	}
+	return bits.OnesCount64(on)
 }
 
 // holdPage holds the identity page that contains slot, and returns its id; 0: there is none, or a page is missing.

@@ -208,6 +208,7 @@ func TestIdentitiesStayTogether(t *testing.T) {
 // batch, get their identities on one new page.
 func TestOnePageForALeaf(t *testing.T) {
 	r := newRig(t, 1, 24<<20)
+	r.withoutFamilies() // else a leaf gets no page of its own before its identities have spread
 	s := r.start()
 	mustCreate(t, s, 1, format.WordsPerPage)
 	c := newClient(t, s)

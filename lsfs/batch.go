@@ -17,15 +17,15 @@ type batch struct {
 	ops     []*Op
 	fresh   []fresh // identities made by this batch, in order
 	slots   freshTable
-	begun   map[uint32]uint64 // by leaf: next slot on the identity page begun for it
-	known   map[uint32]bool   // see state.scanRange
-	roomy   map[leafAt]bool   // shared leaves whose blocks all take another reference
-	pinned  []BID             // identities that probe has pinned
-	relaxed bool              // all operations are
-	bytes   int64             // stored bytes of fresh
-	wholes  int               // blocks of fresh that are not compressed
-	wholeAt int               // where in buf these are staged; 0: nowhere
-	copies  int64             // pages that clones and copies of shared pages add
+	begun   map[uint32]uint64  // by leaf: next slot on the identity page begun for it
+	known   map[uint32]scanned // see state.scanRange
+	roomy   map[leafAt]bool    // shared leaves whose blocks all take another reference
+	pinned  []BID              // identities that probe has pinned
+	relaxed bool               // all operations are
+	bytes   int64              // stored bytes of fresh
+	wholes  int                // blocks of fresh that are not compressed
+	wholeAt int                // where in buf these are staged; 0: nowhere
+	copies  int64              // pages that clones and copies of shared pages add
 	before  format.Position
 	plain   [dedup.BlockSize]byte // content of a block on its way to the cache
 

@@ -458,6 +458,7 @@ func TestBatchIsBounded(t *testing.T) {
 	oneClient(t)
 	t.Parallel()
 	r := newRig(t, 1, 32<<20)
+	r.withoutFamilies()
 	s := r.start()
 	const leaves = 40
 	v := mustCreate(t, s, 1, 2*leaves*512)

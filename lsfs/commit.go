@@ -172,6 +172,7 @@ func (s *Store) stageCopies(op *Op, refuse bool) error {
 }
 
 // stageReferences checks that each block in the first and the last leaf of an operation can take another reference.
+// A copy that joins a family takes none.
 func (s *Store) stageReferences(v *Volume, op *Op) error {
 	start, end := uint64(op.Start), uint64(op.Start)+uint64(op.Count)
 	for _, i := range [...]uint64{start, end - 1} {
@@ -181,12 +182,16 @@ func (s *Store) stageReferences(v *Volume, op *Op) error {
 			continue
 		}
 		s.mu.RLock()
-		err := s.roomForRefs(v, first, first+format.WordsPerPage, s.refsLast)
+		leaf, _, _, _ := s.pg.LeafOf(v.mapTree, i)
+		var err error
+		if x := s.known[leaf]; x.held || x.contested || !s.joinable(leaf) {
+			err = s.roomForRefs(v, first, first+format.WordsPerPage, s.refsLast)
+			s.batch.roomy[leafAt{v.id, first}] = err == nil
+		}
 		s.mu.RUnlock()
 		if err != nil {
 			return err
 		}
-		s.batch.roomy[leafAt{v.id, first}] = true
 	}
 	return nil
 }

@@ -120,6 +120,22 @@ func (s *state) joinable(leaf uint32) bool {
 	return s.pg.FamiliesAllowed() && s.pg.Siblings(leaf).Younger == 0
 }
 
+// inherited says whether the elder of a leaf at the young end of its family has all the leaf's blocks in [from, to). A
+// scan that lacks the elder gets true: it is repeated with the elder.
+func (s *state) inherited(leaf uint32, from, to uint64) bool {
+	if s.pg.Siblings(leaf).Elder == 0 {
+		return false
+	}
+	data, k := s.pg.Data(leaf), s.kinOf(leaf)
+	for ; data != nil && from < to; from++ {
+		place := int(from) & (format.WordsPerPage - 1)
+		if w := format.Word(data, place); w != 0 && k.mayName(place, w) == 0 {
+			return false
+		}
+	}
+	return data != nil
+}
+
 // detachable says whether a leaf should leave its family before it changes: it stands in the middle, or the change
 // skips an unreadable sibling.
 func (s *state) detachable(leaf uint32) bool {

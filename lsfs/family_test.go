@@ -113,28 +113,31 @@ func (x *household) mustBeWhole() {
 func TestFamilySavesPages(t *testing.T) {
 	t.Parallel()
 	const leaves = 32
-	for version, want := range map[uint32]struct{ least, most int64 }{
-		format.RootOfGroups:   {8, 11},
-		format.RootOfFamilies: {0, 4},
-	} {
+	for _, version := range []uint32{format.RootOfGroups, format.RootOfFamilies} {
 		x := newHousehold(t, leaves, version)
-		count := func(what string, work func()) {
+		count := func(what string, readMost, writtenMost int64, work func()) {
 			x.forget()
 			read, written := x.s.pg.Reads(), x.s.stats.checkpoint.pages.Load()
 			work()
 			x.must(x.s.checkpoint())
 			read, written = (x.s.pg.Reads()-read)/leaves, (x.s.stats.checkpoint.pages.Load()-written)/leaves
-			if min(read, written) < want.least || want.most < max(read, written) {
-				t.Errorf("root version %d, %s: %d pages read and %d written, want %+v", version, what, read, written, want)
+			if version == format.RootOfGroups && min(read, written) < 8 ||
+				version == format.RootOfFamilies && (readMost < read || writtenMost < written) {
+				t.Errorf("root version %d, %s: %d pages read and %d written", version, what, read, written)
 			}
 		}
-		for id := vol.ID(10); id < 13; id++ {
+		x.snapshot(10)
+		count("first writes", 1, 1, func() { x.writeEach(10) })
+		if version == format.RootOfFamilies {
+			count("second writes", 2, 1, func() { x.writeEach(100) })
+		}
+		for id := vol.ID(11); id < 13; id++ {
 			x.snapshot(id)
-			count("first writes", func() { x.writeEach(int(id)) })
+			count("first writes behind an elder", 2, 1, func() { x.writeEach(int(id)) })
 		}
-		for _, id := range []vol.ID{11, 10, 12} {
-			count("deleting", func() { x.delete(id) })
-		}
+		count("deleting in the middle", 3, 0, func() { x.delete(11) })
+		count("deleting the eldest", 4, 2, func() { x.delete(10) })
+		count("deleting the last one", 3, 1, func() { x.delete(12) })
 		x.mustBeWhole()
 		mustClose(t, x.s)
 	}
@@ -166,6 +169,32 @@ func TestFamiliesNeedTheirRoot(t *testing.T) {
 	x.crash()
 	mustHave("from the newer root", format.RootOfFamilies, 2)
 	mustClose(t, x.s)
+}
+
+// TestFamilyAtBothEnds: an operation begins and ends in the same shared leaf. It copies the leaf at one end, and finds
+// it its own at the other. Replay has read the identities for that.
+func TestFamilyAtBothEnds(t *testing.T) {
+	t.Parallel()
+	const from, count = 100, format.WordsPerPage + 100
+	for _, kind := range []OpKind{OpWrite, OpUnmap, OpClone} {
+		x := newHousehold(t, 2, format.RootOfFamilies)
+		mustCreate(t, x.s, 2, 2*format.WordsPerPage)
+		x.must(x.do(&Op{Kind: OpClone, Start: format.WordsPerPage, Count: format.WordsPerPage, Source: 1}))
+		copy(x.want[format.WordsPerPage:], x.want)
+		op := &Op{Kind: kind, Start: from, Count: count}
+		switch kind {
+		case OpWrite:
+			op = x.c.write(1, 0, from, make([]byte, count*dedup.BlockSize))
+		case OpClone:
+			op.Source = 2
+		}
+		x.forget()
+		x.must(x.do(op))
+		clear(x.want[from : from+count])
+		x.crash()
+		x.mustBeWhole()
+		mustClose(t, x.s)
+	}
 }
 
 // TestFamilyKeepsBlocks: an overwrite frees a block with one reference only if no sibling names it. That is known once

@@ -99,6 +99,9 @@ func (x *clan) op(id vol.ID) *Op {
 	first := vol.BlockNo(leaf * format.WordsPerPage)
 	op := &Op{Volume: id, ID: vol.OpID{Epoch: 1, Seq: x.seqs[id]}, Start: first, Count: format.WordsPerPage}
 	switch k := x.rng.IntN(32); {
+	case k < 2: // the last word of the first leaf is a hole
+		m[1][0] = x.block()
+		return x.c.write(id, op.ID.Seq, format.WordsPerPage-1, slices.Concat(small(0), small(m[1][0])))
 	case k < 19:
 		word := x.rng.IntN(clanWords)
 		m[leaf][word] = x.block()

@@ -37,15 +37,21 @@ type snapped struct {
 	s      *Store
 	c      *client
 	leaves int
+	least  int // pages that any work reads for a leaf
 	seq    vol.Seq
 	blocks uint64 // written so far
 }
 
 const snappedID = 2
 
-func newSnapped(t *testing.T, leaves int, frames int64) *snapped {
+func newSnapped(t *testing.T, leaves int, frames int64, families bool) *snapped {
 	r := newRig(t, 1, 1<<30) // a batch needs room for the worst case
 	r.cfg.ScrubInterval, r.cfg.MetadataBytes = -1, frames*format.PageSize
+	least := 1
+	if !families {
+		r.withoutFamilies()
+		least = 2
+	}
 	disk := new(inRounds)
 	r.cfg.OpenDevice = func(path string) (_ device.Device, err error) {
 		disk.Device, err = r.open(path)
@@ -53,7 +59,7 @@ func newSnapped(t *testing.T, leaves int, frames int64) *snapped {
 	}
 	s := r.start()
 	mustCreate(t, s, 1, uint64(leaves*format.WordsPerPage))
-	x := &snapped{T: t, disk: disk, s: s, c: newClient(t, s), leaves: leaves}
+	x := &snapped{T: t, disk: disk, s: s, c: newClient(t, s), leaves: leaves, least: least}
 	for at := 0; at < leaves*format.WordsPerPage; at += 64 {
 		x.c.must(x.write(at, 64))
 	}
@@ -101,7 +107,7 @@ func (x *snapped) mustWaitAtMost(most int, what string, work func()) {
 	work()
 	synctest.Wait()
 	rounds, reads = x.disk.rounds-rounds, x.s.pg.Reads()-reads
-	if reads < int64(2*x.leaves) || rounds > most {
+	if reads < int64(x.least*x.leaves) || rounds > most {
 		x.Errorf("%s: %d pages were read, in %d rounds; want %d at most", what, reads, rounds, most)
 	}
 }
@@ -109,29 +115,31 @@ func (x *snapped) mustWaitAtMost(most int, what string, work func()) {
 // TestSnapshotPagesAreReadTogether: the work that a snapshot causes takes fewer rounds of reads than the map has
 // leaves. The time is simulated.
 func TestSnapshotPagesAreReadTogether(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		x := newSnapped(t, 64, 8192)
-		defer mustClose(t, x.s)
-		x.mustWaitAtMost(x.leaves/2, "copying the leaves", func() { x.overwrite(100) })
-		x.mustWaitAtMost(x.leaves/2, "finding identities near those that the snapshot keeps", func() { x.overwrite(200) })
-		x.mustWaitAtMost(x.leaves, "deleting", func() {
-			if err := x.s.DeleteSnapshot(t.Context(), snappedID); err != nil {
-				t.Fatal(err)
-			}
-			x.s.trimmer.kick()
-			if err := x.s.trimmer.wait(t.Context()); err != nil {
-				t.Fatal(err)
-			}
+	for _, families := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			x := newSnapped(t, 64, 8192, families)
+			defer mustClose(t, x.s)
+			x.mustWaitAtMost(x.leaves/2, "copying the leaves", func() { x.overwrite(100) })
+			x.mustWaitAtMost(x.leaves/2, "finding identities near those that the snapshot keeps", func() { x.overwrite(200) })
+			x.mustWaitAtMost(x.leaves, "deleting", func() {
+				if err := x.s.DeleteSnapshot(t.Context(), snappedID); err != nil {
+					t.Fatal(err)
+				}
+				x.s.trimmer.kick()
+				if err := x.s.trimmer.wait(t.Context()); err != nil {
+					t.Fatal(err)
+				}
+			})
+			mustCheck(t, x.s)
 		})
-		mustCheck(t, x.s)
-	})
+	}
 }
 
 // TestBatchEndsWithItsPages: writes whose pages do not fit the frames together go into several commits. None of them
 // reads its pages by itself.
 func TestBatchEndsWithItsPages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		x := newSnapped(t, 160, 2048)
+		x := newSnapped(t, 160, 2048, false)
 		defer mustClose(t, x.s)
 		x.mustWaitAtMost(x.leaves/2, "copying the leaves", func() { x.overwrite(100) })
 		mustCheck(t, x.s)

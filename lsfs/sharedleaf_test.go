@@ -14,6 +14,7 @@ import (
 func TestSharedLeafInBatch(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, 1, 32<<20)
+	r.withoutFamilies()
 	s := r.start()
 	v := mustCreate(t, s, 1, 2048)
 	c := newClient(t, s)

@@ -570,6 +570,9 @@ func TestSnapshotModel(t *testing.T) {
 		r := newRig(t, seed, 32<<20, 16<<20)
 		r.cold = met.every(2, seed+1)
 		r.takeFew(seed)
+		if seed%3 == 0 {
+			r.withoutFamilies() // until the first power cut
+		}
 		s := r.start()
 		var c *client
 		begin := func() {

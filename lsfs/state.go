@@ -42,7 +42,7 @@ type state struct {
 	// Of the committing role.
 	pg       *pages.Pager
 	needs    pages.Needs
-	known    map[uint32]bool // see scanRange; nil unless a batch is staged
+	known    map[uint32]scanned // see scanRange; nil unless a batch is staged
 	ways     ways
 	words    [format.WordsPerPage]uint64 // scratch
 	portions portions

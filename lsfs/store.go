@@ -141,7 +141,7 @@ func (s *Store) assemble(c *Config, present []*disks.Disk, sb *format.Superblock
 	s.queue.gather.timer.Stop()
 	s.log.init(s)
 	s.batch.buf = device.AlignedBuffer(int(s.commitMax))
-	s.batch.begun, s.batch.known = make(map[uint32]uint64), make(map[uint32]bool)
+	s.batch.begun, s.batch.known = make(map[uint32]uint64), make(map[uint32]scanned)
 	s.batch.roomy = make(map[leafAt]bool)
 	s.bids = allotter{state: &s.state, batch: &s.batch, usable: &s.usable}
 	ck := &s.ckpt

@@ -72,6 +72,9 @@ func (r *rig) configure() {
 	}
 }
 
+// withoutFamilies makes each copy of a leaf count its references, as one does that cannot join a family.
+func (r *rig) withoutFamilies() { r.cfg.RootVersion = format.RootOfGroups }
+
 // takeFew lets a seed choose how much the store does at once.
 func (r *rig) takeFew(seed uint64) {
 	r.few = somePortions(rand.New(rand.NewPCG(seed, 12)))

@@ -152,7 +152,7 @@ func TestUnreadableMixed(t *testing.T) {
 	for _, identities := range []bool{false, true} {
 		r := newRig(t, 3, 32<<20)
 		if identities {
-			r.cfg.RootVersion = format.RootOfGroups // a copy that joins a family would not need them
+			r.withoutFamilies() // a copy that joins a family would not need them
 		}
 		s := r.start()
 		mustCreate(t, s, 1, 2048)
@@ -537,7 +537,7 @@ func TestUnreadableBatch(t *testing.T) {
 		to, families := vol.ID(1+i%2), i >= 2
 		r := newRig(t, 3, 32<<20)
 		if !families {
-			r.cfg.RootVersion = format.RootOfGroups
+			r.withoutFamilies()
 		}
 		s := r.start()
 		mustCreate(t, s, 1, format.WordsPerPage)
