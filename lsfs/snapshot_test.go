@@ -276,8 +276,8 @@ func (g *gallery) op(c *client, id vol.ID) (*Op, func()) {
 		op.Kind, op.Snapshot = OpRollback, pickOf(g, g.snaps)
 		from := g.snaps[op.Snapshot]
 		c.s.mu.RLock()
-		n := &c.s.snapshots[op.Snapshot].content
-		if trimmed := n.tailEnd <= n.size.Load(); trimmed && rng.IntN(2) == 0 {
+		n := c.s.holderOf(op.Snapshot) // nil: it is still in the queue
+		if trimmed := n != nil && n.tailEnd <= n.size.Load(); trimmed && rng.IntN(2) == 0 {
 			op.Start = vol.BlockNo(g.size())
 		}
 		c.s.mu.RUnlock()
