@@ -24,8 +24,8 @@ const (
 	clanBlocks = clanLeaves * format.WordsPerPage
 	// The palette is a volume with the blocks that are written again and again. Each has its identity on a page of its
 	// own, so no page is in RAM by chance.
-	paletteID      vol.ID = 1
-	paletteColours        = 6
+	paletteID      = vol.ID(1)
+	paletteColours = 6
 )
 
 // clanMap has the numbers of blocks; 0 is a hole.
