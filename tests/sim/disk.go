@@ -238,10 +238,14 @@ func (d *disk) apply(op *lsfs.Op) error {
 		}
 		from := make([]*content, op.Count)
 		for i := range from {
-			from[i] = src.at[op.SourceStart+vol.BlockNo(i)]
+			if from[i] = src.at[op.SourceStart+vol.BlockNo(i)]; from[i] != nil {
+				from[i].refs++ // REFS: where the ranges overlap, a block is replaced before it is copied
+			}
 		}
 		for i, c := range from {
-			d.set(v, start+vol.BlockNo(i), c)
+			if d.set(v, start+vol.BlockNo(i), c); c != nil {
+				c.refs--
+			}
 		}
 	case lsfs.OpEpoch:
 		v.meta.EpochLog = append(slices.Clip(v.meta.EpochLog), op.ID)
