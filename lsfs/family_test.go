@@ -111,6 +111,7 @@ func (x *household) mustBeWhole() {
 // TestFamilySavesPages counts the pages that are read and written for each leaf: by its first write after a snapshot,
 // and by the deletion of that snapshot.
 func TestFamilySavesPages(t *testing.T) {
+	oneClient(t)
 	t.Parallel()
 	const leaves = 32
 	for _, version := range []uint32{format.RootOfGroups, format.RootOfFamilies} {
