@@ -42,22 +42,21 @@ func (o owners) group() int { return int(o >> ownerShift) }
 // the same owner is already noted there. So thousands of snapshots cost little more than their differences.
 type ownerWalk struct {
 	s      *Store
-	buf    []byte   // aligned
+	leaf   walkedPage
 	inUse  int64    // pages, when the walk began
 	owners []owners // by page
 	path   [pages.HeightMax]uint32
-	loaded format.DirEntry // what buf holds
 }
 
 // ownerWalk begins a walk. The caller closes it.
 func (c core) ownerWalk() *ownerWalk {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	return &ownerWalk{s: c.Store, buf: device.AlignedBuffer(format.PageSize), inUse: c.pg.Pages(),
+	return &ownerWalk{s: c.Store, leaf: walkedPage{buf: device.AlignedBuffer(format.PageSize)}, inUse: c.pg.Pages(),
 		owners: make([]owners, c.pg.End())}
 }
 
-func (w *ownerWalk) close() { device.FreeAligned(w.buf) }
+func (w *ownerWalk) close() { device.FreeAligned(w.leaf.buf) }
 
 // pages calls f with the owners of each page that is still in use.
 func (w *ownerWalk) pages(f func(o owners)) {
@@ -157,32 +156,13 @@ func (w *ownerWalk) step(of func() pages.Tree, mine owners, whole bool, i uint64
 		s.mu.RUnlock()
 		return next, 0, nil
 	}
-	data, e := s.pg.Data(id), s.pg.Entry(id)
-	if data == nil && e.Addr != 0 && e == w.loaded {
-		data = w.buf
-	}
-	if data != nil {
+	if data := w.leaf.content(s.pg, id); data != nil {
 		f(data)
 		w.path[0] = 0
 		s.mu.RUnlock()
 		return next, 0, nil
 	}
-	if !s.segs.Valid(e.Addr, format.PageSize) {
-		s.mu.RUnlock()
-		return 0, 0, s.damages.report(corruptAt(s.segs, "page", e.Addr, e.Sum, 0, format.ErrInvalid))
-	}
-	s.segs.Hold(e.Addr)
-	s.mu.RUnlock()
-	w.loaded = format.DirEntry{}
-	if err = s.readPage(w.buf, e); err != nil {
-		err = s.repairPage(w.buf, e.Addr, e.Sum, err)
-	}
-	s.segs.LetGo(e.Addr)
-	if err != nil {
-		return 0, 0, err
-	}
-	w.loaded = e
-	return i, 0, nil
+	return i, 0, w.leaf.unlockAndRead(s)
 }
 
 // ownersPart is the number of pages by which the list of owners grows.

@@ -177,42 +177,52 @@ func (w *leafWalk) step(ctx context.Context, v *Volume, k int, i uint64) (next u
 			s.mu.RUnlock()
 			return next, nil
 		}
-		e := lacks.wants
-		if !s.segs.Valid(e.Addr, format.PageSize) {
-			s.mu.RUnlock()
-			return next, lost(s.damages.report(corruptAt(s.segs, "page", e.Addr, e.Sum, 0, format.ErrInvalid)))
-		}
-		s.segs.Hold(e.Addr)
-		s.mu.RUnlock()
 		start := time.Now()
-		err := s.readPage(lacks.buf, e)
-		if err != nil {
-			err = s.repairPage(lacks.buf, e.Addr, e.Sum, err)
-		}
-		s.segs.LetGo(e.Addr)
-		if err != nil {
+		if err := lacks.unlockAndRead(s); err != nil {
 			return next, lost(err)
 		}
-		lacks.has = e
 		if err := w.throttle(ctx, format.PageSize, time.Since(start)); err != nil {
 			return 0, err
 		}
 	}
 }
 
-// walkedPage is a page that a walk reads for itself.
+// walkedPage is a buffer for a page that a walk reads for itself, so that the page takes no frame.
 type walkedPage struct {
-	buf        []byte
-	has, wants format.DirEntry // what buf holds, and what it should hold
+	buf     []byte          // aligned
+	loaded  format.DirEntry // of the page in buf
+	missing format.DirEntry // of the page that content did not find
 }
 
-// content returns the content of a page from RAM or from buf. If neither has it, wants says where to read it.
+// content returns the content of a page from RAM or from buf. If it returns nil, the caller calls unlockAndRead and
+// walks again. The caller has Store.mu.
 func (p *walkedPage) content(pg *pages.Pager, id uint32) []byte {
 	if data := pg.Data(id); data != nil {
 		return data
 	}
-	if p.wants = pg.Entry(id); p.wants.Addr != 0 && p.has == p.wants {
+	if p.missing = pg.Entry(id); p.missing.Addr != 0 && p.loaded == p.missing {
 		return p.buf
 	}
 	return nil
+}
+
+// unlockAndRead releases the read lock under which content missed a page, and reads that page.
+func (p *walkedPage) unlockAndRead(s *Store) error {
+	e := p.missing
+	if !s.segs.Valid(e.Addr, format.PageSize) {
+		s.mu.RUnlock()
+		return s.damages.report(corruptAt(s.segs, "page", e.Addr, e.Sum, 0, format.ErrInvalid))
+	}
+	s.segs.Hold(e.Addr)
+	s.mu.RUnlock()
+	defer s.segs.LetGo(e.Addr)
+	p.loaded = format.DirEntry{}
+	err := s.readPage(p.buf, e)
+	if err != nil {
+		err = s.repairPage(p.buf, e.Addr, e.Sum, err)
+	}
+	if err == nil {
+		p.loaded = e
+	}
+	return err
 }
