@@ -41,7 +41,7 @@
 //	apply.go scan.go             what a record does to the state, and the pages (package pages) that it needs
 //	unmap.go clone.go merge.go annex.go  the larger changes; blocks behind a volume's end
 //	leaves.go sharing.go shed.go shedscan.go changed.go  maps that share pages: making, freeing and comparing them
-//	family.go                    copies of a leaf that share its references
+//	family.go, familyscan.go     copies of a leaf that share its references
 //	gaps.go unreadable.go correct.go  going on without unreadable metadata; correcting counters
 //	queue.go committer.go        queued operations and tasks, and the role that commits them
 //	gather.go                    how long a commit waits for more operations
