@@ -27,7 +27,7 @@ func (s *Store) stage(op *Op, refuse bool) error {
 		b.copies += to.copies
 		err = s.stageCopies(op, refuse)
 	}
-	if err == nil && (to.copies > 0 || to.detaches) {
+	if err == nil && (to.copies > 0 || s.detaches(to.volume, op)) {
 		err = s.stageReferences(to.volume, op)
 	}
 	if err == nil && (op.Kind == OpWrite || op.Kind == OpCopy) {
@@ -56,9 +56,8 @@ func (s *Store) stage(op *Op, refuse bool) error {
 
 // aim is where an operation takes effect.
 type aim struct {
-	volume   *Volume
-	copies   int64 // shared pages that the operation has to copy
-	detaches bool  // the first or the last leaf may have to leave its family
+	volume *Volume
+	copies int64 // shared pages that the operation has to copy
 }
 
 // look finds the volume of an operation. It refuses an operation out of order, or beyond the end of the volume.
@@ -69,7 +68,7 @@ func (s *Store) look(op *Op) (aim, error) {
 	ok := v != nil && v.takes(op.Kind)
 	var blocks uint64
 	var copies int64
-	inside, crowded, detaches := false, false, false
+	inside, crowded := false, false
 	if ok {
 		blocks, inside = v.size.Load(), v.holds(start, uint64(op.Count))
 		if op.Kind == OpWrite {
@@ -78,7 +77,6 @@ func (s *Store) look(op *Op) (aim, error) {
 		if inside && (op.Kind == OpWrite || op.Kind == OpCopy || op.Kind == OpUnmap) {
 			copies = s.sharedEdges(v, start, end)
 			crowded = copies > 0 && s.pg.Crowded(v.mapTree, start, end, s.parentsLast)
-			detaches = s.inMiddle(v, start) || s.inMiddle(v, end-1)
 		}
 	}
 	s.mu.RUnlock()
@@ -92,7 +90,7 @@ func (s *Store) look(op *Op) (aim, error) {
 	case !inside && (op.Kind == OpWrite || op.Kind == OpCopy || op.Kind == OpUnmap || op.Kind == OpClone):
 		return aim{}, fmt.Errorf("volume %d block %d+%d of %d: %w", op.Volume, op.Start, op.Count, blocks, ErrRange)
 	}
-	return aim{v, copies, detaches}, nil
+	return aim{v, copies}, nil
 }
 
 // stageRecord encodes the record of an operation into at, and makes sure that it can be applied.
@@ -184,7 +182,7 @@ func (s *Store) stageReferences(v *Volume, op *Op) error {
 		s.mu.RLock()
 		leaf, _, _, _ := s.pg.LeafOf(v.mapTree, i)
 		var err error
-		if x := s.known[leaf]; x.held || x.contested || !s.joinable(leaf) {
+		if x := s.known[leaf]; x.held || x.contested || !s.joinable(leaf) || s.detachable(leaf) {
 			err = s.roomForRefs(v, first, first+format.WordsPerPage, s.refsLast)
 			s.batch.roomy[leafAt{v.id, first}] = err == nil
 		}

@@ -127,13 +127,16 @@ func (s *state) detachable(leaf uint32) bool {
 	return siblings.Both() || s.gaps.has(siblings.Elder) || s.gaps.has(siblings.Younger)
 }
 
-// inMiddle says whether the leaf of block i has two siblings. It may miss one below a page that is not in RAM.
-func (s *state) inMiddle(v *Volume, i uint64) bool {
-	if s.pg.YoungerPages() == 0 {
+// detaches says whether the first or the last leaf of a write or an unmap is detachable. Its scan has held the pages.
+func (s *state) detaches(v *Volume, op *Op) bool {
+	if s.pg.YoungerPages() == 0 || !op.changesBlocks() || op.Kind == OpClone {
 		return false
 	}
-	leaf, _, _, _ := s.pg.LeafOf(v.mapTree, i)
-	return s.pg.Siblings(leaf).Both()
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	first, _, _, _ := s.pg.LeafOf(v.mapTree, uint64(op.Start))
+	last, _, _, _ := s.pg.LeafOf(v.mapTree, uint64(op.Start)+uint64(op.Count)-1)
+	return s.detachable(first) || s.detachable(last)
 }
 
 // exchange counts the references after a word of a leaf has changed from old to w. The caller has added one to w.

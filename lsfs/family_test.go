@@ -275,32 +275,45 @@ func TestFamilyUnreadableIdentity(t *testing.T) {
 	mustClose(t, x.s)
 }
 
-// TestFamilyReferencesMax: a leaf in the middle of its family leaves it before it changes, which takes room for
-// references.
+// TestFamilyReferencesMax: a leaf leaves its family before it changes, if it is in the middle or its sibling cannot be
+// read. That takes room for references.
 func TestFamilyReferencesMax(t *testing.T) {
 	t.Parallel()
-	x := newHousehold(t, 1, format.RootOfFamilies)
-	x.snapshot(10)
-	x.must(x.write(0))
-	mustCreate(t, x.s, 2, format.WordsPerPage)
-	x.c.must(&Op{Kind: OpClone, Volume: 2, ID: vol.OpID{Epoch: 1, Seq: 1}, Count: format.WordsPerPage, Source: 1})
-	x.c.must(x.c.write(2, 2, 1, small(1<<20)))
-	limit := func(n uint32) {
-		x.s.enter()
-		defer x.s.leave()
-		x.s.refsLast = n
+	for _, middle := range []bool{true, false} {
+		x := newHousehold(t, 1, format.RootOfFamilies)
+		elder := x.leaf()
+		x.snapshot(10)
+		x.must(x.write(0))
+		if middle {
+			mustCreate(t, x.s, 2, format.WordsPerPage)
+			x.c.must(&Op{Kind: OpClone, Volume: 2, ID: vol.OpID{Epoch: 1, Seq: 1}, Count: format.WordsPerPage, Source: 1})
+			x.c.must(x.c.write(2, 2, 1, small(1<<20)))
+		} else {
+			x.forget()
+			x.r.spoilPage(x.s, elder)
+		}
+		limit := func(n uint32) {
+			x.s.enter()
+			defer x.s.leave()
+			x.s.refsLast = n
+		}
+		limit(1)
+		if err := x.write(2); !errors.Is(err, ErrReferences) {
+			t.Errorf("in the middle %t: a write without room for references: %v", middle, err)
+		}
+		limit(refsLast)
+		younger := x.s.pg.YoungerPages()
+		x.must(x.write(2))
+		if n := x.s.pg.YoungerPages(); n != younger-1 {
+			t.Errorf("in the middle %t: %d leaves have an elder, want %d", middle, n, younger-1)
+		}
+		if !middle {
+			x.delete(10)
+			mustScrub(t, x.s)
+		}
+		x.mustBeWhole()
+		mustClose(t, x.s)
 	}
-	limit(1)
-	if err := x.write(2); !errors.Is(err, ErrReferences) {
-		t.Errorf("a write without room for references: %v", err)
-	}
-	limit(refsLast)
-	x.must(x.write(2))
-	if n := x.s.pg.YoungerPages(); n != 1 {
-		t.Errorf("%d leaves have an elder, want 1", n)
-	}
-	x.mustBeWhole()
-	mustClose(t, x.s)
 }
 
 // TestPageOfElders: a page of elders is a page of the directory like any other. The cleaner moves it, and a scrub and a
