@@ -275,6 +275,36 @@ func TestFamilyUnreadableIdentity(t *testing.T) {
 	mustClose(t, x.s)
 }
 
+// TestSplitWithoutIdentity: a run is split, but its identity is unreadable and gets no second reference. From then on
+// the store frees nothing until a scrub has counted.
+func TestSplitWithoutIdentity(t *testing.T) {
+	t.Parallel()
+	x := newHousehold(t, 1, format.RootOfFamilies)
+	s := x.s
+	s.mu.RLock()
+	old, _, _ := s.Volume(1).identity(0)
+	s.mu.RUnlock()
+	sibling := make([]byte, format.PageSize)
+	format.PutWord(sibling, 0, uint64(old))
+	x.forget()
+
+	s.enter()
+	s.mu.Lock()
+	_, _, page := s.entryOf(old)
+	s.gaps.skip(page)
+	s.exchange(kin{pages: [2][]byte{sibling, sibling}}, 0, uint64(old), 0)
+	s.mu.Unlock()
+	s.gaps.close()
+	s.leave()
+	if !s.doubts.low.Load() {
+		t.Error("the counts are still trusted")
+	}
+	if mustScrub(t, s); s.doubts.low.Load() {
+		t.Error("the counts are in doubt after a scrub")
+	}
+	mustClose(t, s)
+}
+
 // TestFamilyReferencesMax: a leaf leaves its family before it changes, if it is in the middle or its sibling cannot be
 // read. That takes room for references.
 func TestFamilyReferencesMax(t *testing.T) {
