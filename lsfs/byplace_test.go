@@ -1,6 +1,7 @@
 package lsfs
 
 import (
+	"errors"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -11,7 +12,7 @@ import (
 )
 
 // TestByPlace: blocks that were written one after the other, anywhere in a volume, come in that order, and one read
-// brings many of them.
+// brings many of them. They keep the order of the volume if the places of most are not known.
 func TestByPlace(t *testing.T) {
 	r := newRig(t, 1, 64<<20)
 	s := r.start()
@@ -32,6 +33,18 @@ func TestByPlace(t *testing.T) {
 	if v.ByPlace(sorted); sorted[0] != blocks[hole]+1 || !slices.Equal(sorted[1:], written) {
 		t.Errorf("blocks written as %v come as %v", written, sorted)
 	}
+
+	<-s.filled
+	if err := errors.Join(s.checkpoint(), s.checkpoint()); err != nil {
+		t.Fatal(err)
+	}
+	forgetPages(s)
+	v.Expect(blocks[:1])
+	sorted = slices.Clone(blocks)
+	if v.ByPlace(sorted); !slices.Equal(sorted, blocks) {
+		t.Errorf("with little metadata in RAM the blocks come as %v", sorted)
+	}
+	v.Expect(blocks)
 
 	index := make([]uint32, len(blocks))
 	for i, no := range blocks {

@@ -72,7 +72,7 @@ type Copy interface {
 	// in the volume or all in its annex.
 	ReadChosen(ctx context.Context, start vol.BlockNo, index []uint32, dst []dedup.Block, buf []byte) error
 	// ByPlace sorts blocks by where they are stored, as far as it knows without I/O: blocks that follow each other
-	// then are read together.
+	// then are read together. If it knows little, it leaves them as they are.
 	ByPlace(blocks []vol.BlockNo)
 	// Expect reads the metadata of blocks that will be asked for one by one. It only saves time.
 	Expect(blocks []vol.BlockNo)
