@@ -27,7 +27,7 @@ type resync struct {
 	lost     lostBlocks
 	term     uint64      // of the volume
 	mirrored vol.Seq     // newest operation before the live stream to the replica
-	hurries  Instant     // end of the time for gentleChunks
+	schedule schedule    // zero without a list of what the replica missed
 	rest     *unfinished // chunks left to compare; nil before they are known
 	calls    int         // with mu of the volume: calls that the replica has not answered
 }
@@ -44,9 +44,9 @@ const (
 	sentChunks     = 16
 )
 
-// gentleChunks are under way while initiators feel the resync (Y6). Hosts under full load then keep half of their rate,
-// and the resync loses up to a quarter of its own. So this lasts only as long as the absence did.
-const gentleChunks = 2
+// gentleChunks are under way while initiators feel a resync that keeps its schedule (Y6). Hosts under full load then
+// keep half of their rate.
+const gentleChunks = 1
 
 func newResync(v *Volume, peer NodeID, l *link.Link, epoch vol.Epoch) *resync {
 	return &resync{resyncState: resyncState{link: l}, v: v, peer: peer, epoch: epoch,
@@ -142,7 +142,7 @@ func (s *resync) places(now Instant) int32 {
 	switch t := &s.v.node.throttle; {
 	case !t.working(now):
 		return quietChunks
-	case now < s.hurries && t.felt(now):
+	case s.schedule.kept(now, s.done.Load(), s.total.Load()) && t.felt(now):
 		return gentleChunks
 	}
 	return parallelChunks
@@ -153,7 +153,7 @@ func (s *resync) begins(r Replica, from vol.Seq, chunks []uint32, away *absence)
 	s.rest = &unfinished{replica: r.ID, process: s.link.Incarnation, term: s.term, from: from, seen: s.mirrored,
 		chunks: chunks, equal: make([]bool, len(chunks)), away: away}
 	if now := s.v.node.now(); away != nil {
-		s.hurries = now + (now - away.began)
+		s.schedule = scheduleAfter(now, now-away.began)
 	}
 }
 

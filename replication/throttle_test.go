@@ -163,7 +163,7 @@ func TestTakeOffIsGentle(t *testing.T) {
 		n.throttle.write.observe(second, time.Millisecond, false)
 		n.throttle.write.observe(second, 10*time.Millisecond, true)
 		s := &resync{v: &Volume{node: n}, gate: make(chan struct{}, 1)}
-		s.ctx, s.hurries = t.Context(), second+Instant(gentle)
+		s.ctx, s.schedule = t.Context(), schedule{second, second + Instant(gentle)}
 		for chunk := range parallelChunks {
 			if err := s.takeOff(); err != nil {
 				t.Fatal(err)
@@ -175,7 +175,7 @@ func TestTakeOffIsGentle(t *testing.T) {
 	})
 }
 
-// TestPlaces (Y6): a resync is gentle while hosts feel it, but no longer than the replica was away.
+// TestPlaces (Y6): a resync is gentle while hosts feel it, but only while it keeps its schedule.
 func TestPlaces(t *testing.T) {
 	const left, back = 100 * second, 105 * second
 	m := missed{room: new(atomic.Int64)}
@@ -185,15 +185,18 @@ func TestPlaces(t *testing.T) {
 		name        string
 		away        *absence
 		at          Instant
+		done        int64         // of 100
 		read, write time.Duration // latency now; it is usually 1 ms
 		want        int32
 	}{
-		{"no host", m.away[2], back, 0, 0, quietChunks},
-		{"hosts do not feel it", m.away[2], back, time.Millisecond, time.Millisecond, parallelChunks},
-		{"reads feel it", m.away[2], back, 3 * time.Millisecond, time.Millisecond, gentleChunks},
-		{"writes feel it", m.away[2], back + 4*second, 0, 3 * time.Millisecond, gentleChunks},
-		{"as long as the absence", m.away[2], back + 5*second, 0, 3 * time.Millisecond, parallelChunks},
-		{"no list", nil, back, 0, 3 * time.Millisecond, parallelChunks},
+		{"no host", m.away[2], back, 0, 0, 0, quietChunks},
+		{"hosts do not feel it", m.away[2], back, 0, time.Millisecond, time.Millisecond, parallelChunks},
+		{"reads feel it", m.away[2], back, 0, 3 * time.Millisecond, time.Millisecond, gentleChunks},
+		{"a slow beginning", m.away[2], back + second, 0, 0, 3 * time.Millisecond, gentleChunks},
+		{"on time", m.away[2], back + 5*second, 51, 0, 3 * time.Millisecond, gentleChunks},
+		{"behind", m.away[2], back + 5*second, 49, 0, 3 * time.Millisecond, parallelChunks},
+		{"too late", m.away[2], back + 9*second, 100, 0, 3 * time.Millisecond, parallelChunks},
+		{"no list", nil, back, 0, 0, 3 * time.Millisecond, parallelChunks},
 	} {
 		n := &Node{cfg: Config{Clock: func() Instant { return back }}}
 		n.SetResyncLatency(BearableLatency)
@@ -204,6 +207,8 @@ func TestPlaces(t *testing.T) {
 		}
 		s := newResync(&Volume{node: n}, 2, &link.Link{}, 1)
 		s.begins(record.Replicas[1], 0, nil, c.away)
+		s.total.Store(100)
+		s.done.Store(c.done)
 		if got := s.places(c.at); got != c.want {
 			t.Errorf("%s: %d chunks at a time, want %d", c.name, got, c.want)
 		}
