@@ -168,7 +168,7 @@ func TestTakeOffIsGentle(t *testing.T) {
 			if err := s.takeOff(); err != nil {
 				t.Fatal(err)
 			}
-			if waited := time.Since(began); (gentle <= waited) != (gentleChunks <= chunk) {
+			if waited := time.Since(began); (gentle <= waited) != (gentleChunks <= chunk) || 2*gentle < waited {
 				t.Errorf("Y6: chunk %d goes after %v", chunk, waited)
 			}
 		}
