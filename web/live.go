@@ -88,6 +88,6 @@ func (c *console) part(ctx context.Context, s *screen, name string, who visitor)
 		return nil, err
 	}
 	var out bytes.Buffer
-	err = templates[s.name].ExecuteTemplate(&out, "live", &page{screen: s, User: who.account, Data: data})
+	err = templates()[s.name].ExecuteTemplate(&out, "live", &page{screen: s, User: who.account, Data: data})
 	return out.Bytes(), err
 }

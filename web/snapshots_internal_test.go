@@ -13,7 +13,7 @@ import (
 func TestLockedSnapshot(t *testing.T) {
 	until := timestamppb.New(time.Date(2027, 2, 19, 20, 51, 50, 0, time.UTC))
 	var page strings.Builder
-	if err := templates["snapshots"].ExecuteTemplate(&page, "snapshotrows",
+	if err := templates()["snapshots"].ExecuteTemplate(&page, "snapshotrows",
 		[]*v1.Snapshot{{Name: "friday", LockedUntil: until}, {Name: "monday"}}); err != nil {
 		t.Fatal(err)
 	}
