@@ -180,30 +180,45 @@ func portalOpens(ctx context.Context, portal string) <-chan time.Duration {
 	return open
 }
 
+// askEvery is how often status is asked for the time left. Each time is a new process, whose processor time the hosts
+// lack: ten a second would take a quarter of a machine with two cores.
+const askEvery = time.Second
+
 // comeBack starts a node and returns when everything is in sync.
 func (b *bench) comeBack(ctx context.Context, node string, a *returned) error {
 	start, open := time.Now(), portalOpens(ctx, b.cluster.Node(node).Portal)
 	if err := b.demo(ctx, "start", node); err != nil {
 		return err
 	}
-	err := lab.Until(ctx, 30*time.Minute, func() error {
-		s, err := b.cluster.Status(ctx)
-		if err != nil {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	healthy := make(chan error, 1)
+	go func() {
+		_, err := b.cluster.CLI(ctx, "status", "--wait", "healthy", "--timeout", "30m")
+		a.took = time.Since(start)
+		healthy <- err
+	}()
+	for tick := time.Tick(askEvery); ; {
+		select {
+		case err := <-healthy:
+			a.portals = <-open
 			return err
-		}
-		for _, v := range s.Volumes {
-			for _, r := range v.Replicas {
-				a.missed = max(a.missed, r.Total)
-				if r.Left > 0 {
-					a.left = append(a.left, estimate{time.Since(start), time.Duration(r.Left * float64(time.Second))})
-				}
+		case <-tick:
+			if s, err := b.cluster.Status(ctx); err == nil { // the other command fails if that lasts
+				a.note(s, time.Since(start))
 			}
 		}
-		if s.Health != "healthy" {
-			return fmt.Errorf("the cluster is %s: %+v", s.Health, s.Problems)
+	}
+}
+
+// note keeps what status says of the resync at a time.
+func (a *returned) note(s *lab.Status, at time.Duration) {
+	for _, v := range s.Volumes {
+		for _, r := range v.Replicas {
+			a.missed = max(a.missed, r.Total)
+			if r.Left > 0 {
+				a.left = append(a.left, estimate{at, time.Duration(r.Left * float64(time.Second))})
+			}
 		}
-		return nil
-	})
-	a.took, a.portals = time.Since(start), <-open
-	return err
+	}
 }
