@@ -10,8 +10,8 @@ import (
 
 // ByPlace sorts blocks by where they are stored, so that the log is read from its beginning to its end: blocks that
 // were written one after the other are neighbours there, wherever they are in the volume. It does no I/O. Holes, and
-// blocks whose metadata is not in RAM, come first, in the order that they have. If the metadata of most blocks is not in
-// RAM, all keep their order: the others would be far apart in the log anyway, and their leaves would be read twice.
+// blocks whose metadata is not in RAM, come first, in the order that they have. If the metadata of most blocks is not
+// in RAM, all keep their order: the others would be far apart in the log anyway, and their leaves would be read twice.
 func (v *Volume) ByPlace(blocks []vol.BlockNo) {
 	type placed struct {
 		at format.Addr
