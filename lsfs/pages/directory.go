@@ -2,6 +2,7 @@ package pages
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/twinsan/twinsan/lsfs/format"
 )
@@ -70,12 +71,6 @@ func (pg *Pager) entryChanged(id uint32) {
 	}
 }
 
-// entries are the directory entries of page j of the directory.
-func (pg *Pager) entries(j int) []format.DirEntry {
-	first := j * format.DirEntriesPerPage
-	return pg.dir[first/perPart][first%perPart:][:format.DirEntriesPerPage]
-}
-
 // putDirectory encodes page j of the directory.
 func (pg *Pager) putDirectory(page []byte, j int) {
 	if j < format.FirstElders {
@@ -117,10 +112,10 @@ func (pg *Pager) LoadDirectory(j int, content []byte, rewrite bool) {
 }
 
 // ClearTable writes zeros to the page table, which is empty between Load and LoadPages. So LoadPages does not wait for
-// the kernel to find its memory. ClearTable may run beside LoadDirectory.
+// the kernel to find its memory. ClearTable may run beside LoadDirectory, and begins at the other end.
 func (pg *Pager) ClearTable() {
-	for _, part := range pg.pages {
-		clear(part)
+	for _, part := range slices.Backward(pg.table.parts) {
+		clear(part.pages[:])
 	}
 }
 

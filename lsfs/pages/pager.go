@@ -47,20 +47,17 @@ type page struct {
 	parents uint32
 }
 
-const perPart = 4096 // pages of a part of the page table
-
 // Pager holds pages in frames outside of the Go heap, and the page directory.
 type Pager struct {
 	mu    *sync.RWMutex // of the owner, see the package comment
 	disks Disks
 
-	pages [][]page            // by id, in parts
-	dir   [][]format.DirEntry // as of the running or last checkpoint; only the checkpoint writes it
-	n     uint32              // ids in use or free: [1, n)
-	ids   []uint32            // free ids
-	dirty []uint32            // pages dirty or dead since the last cut
-	moved []uint32            // clean pages whose parents changed since the last cut
-	stood []directoryPage     // the pages of the directory, with their places
+	table
+	n     uint32          // ids in use or free: [1, n)
+	ids   []uint32        // free ids
+	dirty []uint32        // pages dirty or dead since the last cut
+	moved []uint32        // clean pages whose parents changed since the last cut
+	stood []directoryPage // the pages of the directory, with their places
 
 	families families
 
@@ -100,7 +97,7 @@ func New(mu *sync.RWMutex, disks Disks, bytes int64) *Pager {
 }
 
 func (pg *Pager) clear() {
-	pg.pages, pg.dir, pg.ids, pg.dirty, pg.moved, pg.stood = nil, nil, nil, nil, nil, nil
+	pg.ids, pg.dirty, pg.moved, pg.stood = nil, nil, nil, nil
 	pg.families.clear()
 	pg.frames = frames{max: pg.max}
 	pg.n, pg.round = 1, 1
@@ -114,29 +111,20 @@ func (pg *Pager) clear() {
 // Reset forgets all pages, so that another checkpoint can be loaded.
 func (pg *Pager) Reset() {
 	pg.frames.free()
+	pg.table.free()
 	pg.clear()
 }
 
 // Close frees the memory. No other call may be running or follow.
 func (pg *Pager) Close() {
 	pg.frames.free()
+	pg.table.free()
 	device.FreeAligned(pg.bufferMem)
 	pg.many.free()
 	for range len(pg.fetchers) {
 		(<-pg.fetchers).free()
 	}
 }
-
-func (pg *Pager) grow(n uint32) {
-	for uint32(len(pg.pages))*perPart < n {
-		pg.pages = append(pg.pages, make([]page, perPart))
-		pg.dir = append(pg.dir, make([]format.DirEntry, perPart))
-	}
-}
-
-func (pg *Pager) page(id uint32) *page { return &pg.pages[id/perPart][id%perPart] }
-
-func (pg *Pager) entry(id uint32) *format.DirEntry { return &pg.dir[id/perPart][id%perPart] }
 
 // Data is the content of a resident page, nil if it is not resident.
 func (pg *Pager) Data(id uint32) []byte {
