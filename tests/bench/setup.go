@@ -217,8 +217,13 @@ func restartWith(ctx context.Context, c *lab.Cluster, n lab.FileNode, ram vol.Si
 	if err := os.WriteFile(path, text, 0o600); err != nil {
 		return err
 	}
+	return restart(ctx, c, n.Name)
+}
+
+// restart stops a node in order, starts it, and waits until the cluster is healthy.
+func restart(ctx context.Context, c *lab.Cluster, node string) error {
 	for _, verb := range []string{"stop", "start"} {
-		if _, err := c.Demo(ctx, verb, n.Name); err != nil {
+		if _, err := c.Demo(ctx, verb, node); err != nil {
 			return err
 		}
 	}

@@ -100,6 +100,11 @@ func (b *bench) overwriteLarge(ctx context.Context, gib int64, ramp, runtime tim
 // soon its portal was open again, in ascending order. The writes last longer each time, so that the logs differ.
 func (b *bench) startsAfterKills(ctx context.Context, gib int64) (took []time.Duration, err error) {
 	c := b.cluster
+	for _, n := range c.Nodes { // else the first starts would replay writes over another range
+		if err := restart(ctx, c, n.Name); err != nil {
+			return nil, err
+		}
+	}
 	for round := range b.rounds {
 		part := time.Duration(round+1) * sizeRuntimes * b.runtime / time.Duration(b.rounds)
 		if _, err := b.overwriteLarge(ctx, gib, 0, part); err != nil {
