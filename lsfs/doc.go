@@ -48,7 +48,7 @@
 //	batch.go commit.go task.go movetask.go snapshotrecord.go  how they become a commit
 //	checkpoint.go backlog.go load.go replay.go stored.go  how the state gets to a device and back
 //	fault.go foresee.go ways.go  reading many pages before they are needed; asking for their memory
-//	fill.go                      filling frames and index after a start
+//	forecast.go fill.go          whether a replay reads all pages; filling frames and index after a start
 //	throttle.go admit.go reserve.go budget.go  free space, and operations that wait for it; RAM for metadata
 //	tenant.go lost.go            what package disks asks when the list of devices changes; devices that were given up
 //	volumes.go snapshot.go read.go extents.go pin.go devices.go  what callers see

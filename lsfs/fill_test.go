@@ -2,6 +2,7 @@ package lsfs
 
 import (
 	"bytes"
+	"math/rand/v2"
 	"testing"
 	"time"
 
@@ -52,11 +53,20 @@ func TestStartReadsPages(t *testing.T) {
 }
 
 // TestReplayLooksAhead starts after a power cut. A long log that changes many pages has them read in order almost from
-// its beginning. A short log does not wait for pages that it does not need.
+// its beginning. A short log does not wait for pages that it does not need, nor does a long one over a few leaves.
 func TestReplayLooksAhead(t *testing.T) {
 	t.Parallel()
 	const leaves = 1024
-	for _, changed := range []int{leaves / 8, leaves / 2} {
+	for _, log := range []struct {
+		changed, writes int
+		shuffled        bool
+		reads           int // at most, if all pages are loaded; 0: they are not
+	}{
+		{leaves / 8, leaves / 8, false, 0},
+		{leaves / 2, leaves / 2, false, leaves / 8},
+		{leaves / 16, leaves / 2, true, 0},
+		{leaves / 2, leaves / 2, true, leaves / 4}, // the few pages of identities come first, and mislead
+	} {
 		r := newRig(t, 1, 256<<20)
 		r.few = shipped
 		r.few.commits = 8
@@ -65,26 +75,31 @@ func TestReplayLooksAhead(t *testing.T) {
 		s := r.start()
 		mustCreate(t, s, 1, leaves*format.WordsPerPage)
 		c, seq := newClient(t, s), vol.Seq(0)
-		write := func(leaves int) {
-			for i := range vol.BlockNo(leaves) {
-				seq++
-				c.must(c.write(1, seq, i*format.WordsPerPage, pattern(uint64(seq))))
-			}
+		write := func(leaf int) {
+			seq++
+			c.must(c.write(1, seq, vol.BlockNo(leaf)*format.WordsPerPage, pattern(uint64(seq))))
 		}
-		write(leaves)
+		for leaf := range leaves {
+			write(leaf)
+		}
 		if err := s.checkpoint(); err != nil {
 			t.Fatal(err)
 		}
-		write(changed)
+		for i, other := range rand.New(rand.NewPCG(1, 1)).Perm(log.writes) {
+			if log.shuffled {
+				i = other
+			}
+			write(i % log.changed)
+		}
 		crashed := r.crash(devicetest.CrashOptions{Seed: 1})
 		mustClose(t, s)
 		s, err := open(t.Context(), crashed.cfg)
 		if err != nil {
 			t.Fatal(err)
 		}
-		reads, long := crashed.disks["disk0"].Counts(devicetest.Read), changed > leaves/preloadPart
-		if s.loading.loaded != long || long && reads > leaves/8 {
-			t.Errorf("%d of %d leaves changed: %d reads, all pages loaded: %v", changed, leaves, reads, s.loading.loaded)
+		reads, all := crashed.disks["disk0"].Counts(devicetest.Read), log.reads > 0
+		if s.loading.loaded != all || all && reads > log.reads {
+			t.Errorf("%+v of %d leaves: %d reads, all pages loaded: %v", log, leaves, reads, s.loading.loaded)
 		}
 		s.free()
 	}

@@ -2,6 +2,7 @@ package lsfs
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 
 	"github.com/twinsan/twinsan/dedup"
@@ -42,12 +43,13 @@ func (s *loader) replay(pos format.Position, progress uint64) (format.Position, 
 	r.early.segs, r.early.reads = s.segs, s.disk.readPool
 	defer r.early.close()
 	defer s.pg.EndSupply()
-	w := &window{most: s.portions.commits}
+	w := &window{most: s.portions.commits, first: pos.Seq}
 	t := &trail{segs: s.segs, r: r, pos: pos}
 	if err := t.look(); err != nil {
 		return pos, err
 	}
-	w.first, w.last = pos.Seq, sync.OnceValue(t.farthest)
+	w.forecast = forecast{pages: s.pg.Pages(), seeks: slices.ContainsFunc(s.segs.Disks(), seeksPages),
+		length: sync.OnceValue(func() int64 { return int64(t.farthest() - w.first) })}
 	var c format.Commit
 	for {
 		ok, err := t.next(&c)
@@ -180,8 +182,8 @@ type window struct {
 	commits []windowed
 	records []byte
 
-	first uint64        // the replay begins after this commit
-	last  func() uint64 // and ends near this one; the first call reads the device
+	first    uint64 // the replay begins after this commit
+	forecast forecast
 }
 
 type windowed struct {
@@ -250,27 +252,23 @@ func (s *loader) replayWindow(r *logReader, w *window, known uint64) (end *forma
 	return end, nil
 }
 
-const (
-	// preloadPart: reading one page in so many, each by itself, takes about as long as reading all in order.
-	preloadPart = 4
-	// preloadSample: when replay has read one page in so many, it reckons with as many for each commit of the rest.
-	preloadSample = 32
-	// preloadReaders keeps the device busy while other readers wait for memory.
-	preloadReaders = 3
-)
+// preloadReaders keeps the device busy while other readers wait for memory.
+const preloadReaders = 3
 
 // preload reads all pages at once if replay needs many of them and they fit the frames. That only saves time.
 func (s *loader) preload(w *window) {
-	pages, needed := s.pg.Pages(), s.pg.ResidentPages()
-	if s.loaded || s.gaps.tolerant || len(w.commits) == 0 || int64(s.pg.Frames()) < pages {
+	if s.loaded || s.gaps.tolerant || len(w.commits) == 0 || int64(s.pg.Frames()) < s.pg.Pages() {
 		return
 	}
-	if at := w.commits[0].before.Seq; pages/preloadSample <= needed && w.first < at && at < w.last() {
-		needed = needed * int64(w.last()-w.first) / int64(at-w.first)
-	}
-	if s.loaded = pages/preloadPart <= needed; s.loaded {
+	commits := int64(w.commits[0].before.Seq - w.first)
+	if s.loaded = w.forecast.wantsAll(commits, s.pg.Pages()-s.pg.ResidentPages()); s.loaded {
 		s.pg.Preload(preloadReaders, func() bool { return true })
 	}
+}
+
+// seeksPages says whether a disk holds pages and rotates.
+func seeksPages(d *disks.Disk) bool {
+	return !d.Lost() && d.Class == disks.Flash && device.Rotational(d.Path())
 }
 
 // replayCommit applies the records in s.scratch.

@@ -76,7 +76,7 @@ type room struct {
 const densePart = 4
 
 // laden says whether so many pages are dirty that a checkpoint should write them. It may write them later where pages
-// are dense: more changes then share the writing of a page, and a start reads the pages in long runs (loader.preload).
+// are dense: more changes then share the writing of a page, and a start may read the pages in long runs (forecast).
 // With long, the log is so long that both together would make a start slow.
 func (r *room) laden(long bool) bool {
 	dirty := r.state.pg.DirtyPages()
