@@ -22,7 +22,7 @@ func opened(args []string) error {
 	f := flag.NewFlagSet("open", flag.ExitOnError)
 	dir := f.String("dir", "bin/space", "directory of the pool: metadata takes some 1.8 % of what is mapped")
 	gib := f.Int64("gib", 1024, "mapped GiB")
-	metadata := f.Int64("metadata", 1024, "RAM for metadata, in MiB")
+	metadata := f.Int64("metadata", 2816, "RAM for metadata, in MiB; init chooses the default on 24 GiB of RAM")
 	keep := f.Bool("keep", false, "leave the pool there")
 	reuse := f.Bool("reuse", false, "only open the pool that an earlier run left")
 	deleted := f.Bool("delete", false, "then delete what is mapped")
@@ -53,7 +53,7 @@ func madePool(path string, gib, metadata int64) error {
 	var d forgetful
 	d.bulk.Store(true)
 	y, err := openSyntheticOn(lsfs.Config{
-		Devices: []string{path}, MetadataBytes: metadata << 20, IndexBytes: 1 << 20, OpenDevice: d.open,
+		Devices: []string{path}, MetadataRAM: metadata << 20, OpenDevice: d.open,
 	}, stored)
 	if err != nil {
 		return err
@@ -118,8 +118,7 @@ func timeOpen(path string, metadata int64) error {
 	before := resident()
 	began := time.Now()
 	s, err := lsfs.Open(context.Background(), lsfs.Config{
-		Devices: []string{path}, Key: key, MetadataBytes: metadata << 20, L1Bytes: 1 << 20, IndexBytes: 64 << 20,
-		OpenDevice: openForgetting,
+		Devices: []string{path}, Key: key, MetadataRAM: metadata << 20, L1Bytes: 1 << 20, OpenDevice: openForgetting,
 	})
 	if err != nil {
 		return err
@@ -132,7 +131,7 @@ func timeOpen(path string, metadata int64) error {
 	served := time.Since(began)
 	st := s.Stats()
 	fmt.Printf("with %d MiB for metadata: open in %.2f s, first read after %.2f s, %d operations replayed, %d pages "+
-		"read, %d MiB resident (64 MiB of index among them)\n",
+		"read, %d MiB resident\n",
 		metadata, opened.Seconds(), served.Seconds(), st.Ops, st.PageReads, (resident()-before)>>20)
 	return s.Close()
 }
