@@ -5,15 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"reflect"
 	"strings"
-	"sync/atomic"
 	"testing"
-	"unsafe"
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/lsfs/format"
+	"github.com/twinsan/twinsan/lsfs/pages"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -332,39 +330,48 @@ func TestCheckFindsParents(t *testing.T) {
 	s.mu.Lock()
 	leaf, _, _, _ := s.pg.LeafOf(v.mapTree, 0)
 	s.mu.Unlock()
-	find := func(want string) {
-		t.Helper()
-		rep, err := s.Check(context.Background())
-		if err != nil || !strings.Contains(fmt.Sprint(rep.Problems), want) {
-			t.Fatalf("%v %v, want %q", err, rep, want)
-		}
-	}
 	if p, e := s.pg.Info(leaf), s.pg.Entry(leaf); p.Parents != 2 || e.Refs != 2 || p.Dirty {
 		t.Fatalf("%+v %+v", p, e)
 	}
-	pager := reflect.ValueOf(s.pg).Elem()
-	page := pager.FieldByName("pages").Index(0).Index(int(leaf))
-	parents, count := hidden[uint32](page.FieldByName("parents")), hidden[uint16](page.FieldByName("count"))
-	e := hidden[format.DirEntry](pager.FieldByName("dir").Index(0).Index(int(leaf)))
-	shared := hidden[atomic.Int64](pager.FieldByName("nShared"))
-	*parents = 3
-	find(fmt.Sprintf("page %d has 2 parents, counts 3", leaf))
-	*parents = 2
-	e.Refs = 1
-	find(fmt.Sprintf("page %d counts 2 parents, its directory entry 1", leaf))
-	e.Refs = 2
-	*count--
-	find("counts")
-	*count++
-	shared.Add(1)
-	find("shared pages")
-	shared.Add(-1)
+	find := func(want string, store checkStore, moreShared int64) {
+		t.Helper()
+		var k *checker
+		err := core{s}.atRest(func(st *resting) error {
+			st.shared += moreShared
+			k = newChecker(store, st)
+			return k.all(t.Context())
+		})
+		if err != nil || !strings.Contains(fmt.Sprint(k.r.Problems), want) {
+			t.Fatalf("%v %v, want %q", err, k.r, want)
+		}
+	}
+	find(fmt.Sprintf("page %d has 2 parents, counts 3", leaf), miscounted{core: core{s}, id: leaf, parents: 1}, 0)
+	find(fmt.Sprintf("page %d counts 2 parents, its directory entry 3", leaf),
+		miscounted{core: core{s}, id: leaf, entryParents: 1}, 0)
+	find("the store counts 2 shared pages, holds 1", core{s}, 1)
+	s.pg.SetCount(leaf, format.WordsPerPage-1)
+	find(fmt.Sprintf("page %d holds 512, counts 511", leaf), core{s}, 0)
+	s.pg.SetCount(leaf, format.WordsPerPage)
 	v.annex++
-	find("annex")
+	find("annex", core{s}, 0)
 	v.annex--
 	mustCheck(t, s)
 	mustClose(t, s)
 }
 
-// hidden leads to a field that no code outside of its package can change.
-func hidden[T any](field reflect.Value) *T { return (*T)(unsafe.Pointer(field.UnsafeAddr())) }
+// miscounted is a store that tells a checker of too many parents of one page.
+type miscounted struct {
+	core
+	id           uint32
+	parents      uint32 // too many in RAM
+	entryParents uint16 // too many in the directory
+}
+
+func (m miscounted) placeOf(id uint32) (pages.Info, format.DirEntry) {
+	p, e := m.core.placeOf(id)
+	if id == m.id {
+		p.Parents += m.parents
+		e.Refs += m.entryParents
+	}
+	return p, e
+}
