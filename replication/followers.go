@@ -10,7 +10,6 @@ import (
 	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/replication/link"
 	"github.com/twinsan/twinsan/replication/reign"
-	"github.com/twinsan/twinsan/replication/wire"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -79,13 +78,11 @@ func (o *ownerState) trackFollowers(g *reign.Machine, self NodeID) {
 // resend sends the operations in flight again, from the given number on, and leaves the stream open.
 func (o *ownerState) resend(f *follower, l *link.Link, from vol.Seq) {
 	f.link = l
-	out := l.Begin()
 	for i := range o.flight.len() {
 		if w := o.flight.at(i); w.op.ID.Seq >= from {
-			out = wire.AppendPrepare(out, &w.op, w.source)
+			w.queueOn(l)
 		}
 	}
-	l.Queue(out)
 }
 
 // committed returns the newest operation that has committed. Called with mu, at the owner.

@@ -19,7 +19,7 @@ func (v *Volume) prepare(l *link.Link, h wire.Header, meta, data []byte) error {
 	}
 	// This goroutine is the only reader of the link, and the link is the only source of operations. So
 	// only dropBlocked and freezing can change next meanwhile, and the second check below finds that.
-	w, err := v.node.receive(h, meta, data)
+	w, err := v.node.receive(h, meta, data, l.TakeBody())
 	if err != nil {
 		return err
 	}
@@ -91,12 +91,18 @@ func (v *Volume) expects(l *link.Link, h wire.Header) bool {
 }
 
 // receive makes a work of an operation that another node has sequenced. Its contents are verified and
-// its references are pinned.
-func (n *Node) receive(h wire.Header, meta, data []byte) (*work, error) {
-	w := n.works.take(max(len(data)+blockSize, len(meta)))
-	w.buf = append(w.buf[:0], data...)
+// its references are pinned. data is in body; if that is nil, data is copied.
+func (n *Node) receive(h wire.Header, meta, data []byte, body *link.Body) (*work, error) {
+	var w *work
+	if body != nil {
+		w = n.works.takeWith(body)
+	} else {
+		w = n.works.take(max(len(data)+blockSize, len(meta)))
+		w.buf = append(w.buf[:0], data...)
+		data = w.buf
+	}
 	var err error
-	if w.source, err = wire.DecodePrepare(h, meta, w.buf, &w.op); err != nil {
+	if w.source, err = wire.DecodePrepare(h, meta, data, &w.op); err != nil {
 		n.works.put(w)
 		return nil, err
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 
 	"github.com/twinsan/twinsan/lsfs"
-	"github.com/twinsan/twinsan/replication/wire"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -172,7 +171,7 @@ func (v *Volume) sequence(w *work) {
 	v.owner.flight.push(w)
 	for _, f := range v.owner.followers {
 		if f.link != nil {
-			f.link.Queue(wire.AppendPrepare(f.link.Begin(), &w.op, w.source))
+			w.queueOn(f.link)
 			if f.mirror && (w.hasRefs() || w.op.Kind == lsfs.OpClone) {
 				f.refs = w.op.ID.Seq
 			}

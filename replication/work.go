@@ -7,6 +7,7 @@ import (
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/replication/link"
+	"github.com/twinsan/twinsan/replication/wire"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -23,9 +24,11 @@ type work struct {
 	ask  *Request    // request whose Recheck is called before the operation is sequenced (C2)
 	err  error       // reason of a refusal: by Recheck, so never sequenced, or by the store (declined)
 
-	buf     []byte
-	cost    int64 // bytes taken from the node's budget
-	missing int   // replica: number of blocks whose content is awaited
+	buf     []byte       // stored bytes of the blocks, in their order
+	readers link.Readers // owner: links that send buf
+	body    *link.Body   // replica: has the stored bytes of a long write, in place of buf
+	cost    int64        // bytes taken from the node's budget
+	missing int          // replica: number of blocks whose content is awaited
 	index   []uint32
 	from    *link.Link // replica: link of the owner, for the acknowledgement
 	stored  bool       // the store no longer needs it
@@ -76,6 +79,14 @@ func (p *workPool) take(dataLen int) *work {
 	return p.lend(class, cost)
 }
 
+// takeWith is take for an operation whose stored bytes are in a body. The work frees the body.
+func (p *workPool) takeWith(body *link.Body) *work {
+	w := p.take(0)
+	w.body, w.cost = body, w.cost+int64(body.Size())
+	p.used.Add(int64(body.Size()))
+	return w
+}
+
 func workClass(dataLen int) (class int, cost int64) {
 	for class < len(workClasses)-1 && workClasses[class] < dataLen {
 		class++
@@ -104,13 +115,19 @@ func (p *workPool) lend(class int, cost int64) *work {
 // put returns a work to the pool when nothing uses it any more.
 func (p *workPool) put(w *work) {
 	p.used.Add(-w.cost)
+	if w.readers.Any() {
+		return // the operation did not wait for a replica that is slow or gone: the garbage collector frees it
+	}
+	if w.body != nil {
+		w.body.Free()
+	}
 	clear(w.op.Blocks)
 	clear(w.op.Plain)
 	w.op.Blocks, w.op.Pinned, w.op.Plain, w.op.State = w.op.Blocks[:0], w.op.Pinned[:0], w.op.Plain[:0], nil
 	w.op.Source, w.op.SourceStart, w.op.Snapshot = 0, 0, 0
 	w.op.Done, w.op.Warm, w.op.Relaxed, w.op.Sole, w.op.Refused = nil, false, false, false, nil
 	w.buf, w.index = w.buf[:0], w.index[:0]
-	w.v, w.req, w.then, w.from = nil, nil, nil, nil
+	w.v, w.req, w.then, w.from, w.body = nil, nil, nil, nil, nil
 	w.ask, w.err, w.source, w.sourceNext = nil, nil, vol.OpID{}, 0
 	w.missing, w.stored, w.abandon = 0, false, false
 	for class, size := range workClasses {
@@ -124,6 +141,15 @@ func (p *workPool) put(w *work) {
 			return
 		}
 	}
+}
+
+// queueOn queues the operation for a replica.
+func (w *work) queueOn(l *link.Link) {
+	if w.op.Kind != lsfs.OpWrite || len(w.buf) < link.AttachMin {
+		l.Queue(wire.AppendPrepare(l.Begin(), &w.op, w.source))
+		return
+	}
+	l.QueueWith(wire.AppendPrepareHead(l.Begin(), &w.op, w.source), w.buf, &w.readers)
 }
 
 // hasRefs returns true if a block is sent by its fingerprint alone.

@@ -1,11 +1,6 @@
 package link
 
-import (
-	"sync"
-
-	"github.com/twinsan/twinsan/dedup"
-	"github.com/twinsan/twinsan/replication/wire"
-)
+import "github.com/twinsan/twinsan/replication/wire"
 
 // The contents of a chunk are a megabyte, and a resync would spend a third of its processor time on
 // copying them between buffers. So they stay in one buffer at each end. The owner reads them from its
@@ -52,53 +47,18 @@ func (l *Link) writeBulkLocked() {
 	n := copy(l.bulk, l.bulk[1:])
 	l.bulk[n] = bulk{}
 	l.bulk = l.bulk[:n]
-	l.pending.Store(len(l.out) > 0 || n > 0)
+	l.pending.Store(l.out.len() > 0 || n > 0)
 	if l.calls[b.id] == nil {
 		return // the call was cancelled
 	}
 	l.ahead.Add(int64(len(b.head) + len(b.data)))
 	l.mu.Unlock()
-	err := l.write(b.head, b.data)
+	w := l.beginWrite()
+	w.write(b.head)
+	w.write(b.data)
+	err := w.end()
 	l.mu.Lock()
 	if err != nil {
 		l.failLocked(err)
 	}
-}
-
-// Body is the data part of a long call from a peer, of bodyMin to bodyMax bytes. The handler of a frame
-// may keep it (TakeBody). Then it calls Free, once, when nothing refers to the bytes any more, or
-// leaves the Body to the garbage collector.
-//
-// BOUNDED: one for each chunk under way, which the owner bounds, and one being read for each link.
-type Body struct {
-	data []byte
-	room [bodyMax]byte
-}
-
-const (
-	bodyMin = bulkMin
-	bodyMax = wire.ChunkBlocks * dedup.BlockSize
-)
-
-// A sync.Pool, because resyncs are rare: between them the garbage collector frees the bodies.
-var bodies = sync.Pool{New: func() any { return new(Body) }}
-
-func newBody(size int) *Body {
-	b := bodies.Get().(*Body)
-	b.data = b.room[:size]
-	return b
-}
-
-// Free returns the body to the pool.
-func (b *Body) Free() {
-	b.data = nil
-	bodies.Put(b)
-}
-
-// TakeBody passes the body of the frame being handled to the caller. It returns nil if the data part is
-// in the link's buffer, or if the body was taken already. Only the reading goroutine calls it.
-func (l *Link) TakeBody() *Body {
-	b := l.body
-	l.body = nil
-	return b
 }

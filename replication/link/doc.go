@@ -4,6 +4,7 @@
 // Each node opens a link to every other node, so two links join each pair. A node sends its requests on
 // the link that it has opened, and gets the answers on the same one.
 //
-// Link is the connection, Pending a call under way, Body the long data part of a frame. Records wraps
-// the socket below TLS, so that a link knows whether more data has come.
+// Link is the connection, Pending a call under way. Long data is not copied into the buffers of a link:
+// it is sent from where it is (QueueWith, CallBulk), and received into a Body. Records wraps the socket
+// below TLS, so that a link knows whether more data has come.
 package link

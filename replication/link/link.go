@@ -29,8 +29,8 @@ type Link struct {
 	late    time.Duration // silence after which no frame is delivered (Z1); 0: no limit
 
 	mu      sync.Mutex
-	out     []byte // frames not yet given to the writer
-	spare   []byte // the other buffer of the pair
+	out     queue  // frames not yet given to the writer
+	spare   queue  // the other one of the pair
 	bulk    []bulk // long frames, which are not in out
 	writing bool
 	err     error
@@ -53,8 +53,6 @@ const (
 	maxUnsent    = 512 << 20
 	inlineUnsent = 128 << 10 // longest write on a caller's goroutine
 	inlineAhead  = 256 << 10 // most unread bytes for such a write: more might block if the peer stands still
-	writePiece   = 1 << 20   // writeTimeout applies to each piece, so that a slow link is not closed
-	writeTimeout = 5 * time.Second
 )
 
 // Reasons why a link was closed or a call failed.
@@ -85,7 +83,7 @@ func New(peer reign.NodeID, c net.Conn, clock func() reign.Instant, late time.Du
 // to Queue. Send writes them.
 func (l *Link) Begin() []byte {
 	l.mu.Lock()
-	return l.out
+	return l.out.frames
 }
 
 // Queue stores the queue and ends the lock of Begin. False: the link is closed, and the frames are
@@ -95,13 +93,22 @@ func (l *Link) Queue(out []byte) bool {
 	if l.err != nil {
 		return false
 	}
-	l.out = out
-	if len(out) > maxUnsent {
-		l.failLocked(fmt.Errorf("node %d takes no data: %d bytes wait for it", l.Peer, len(out)))
+	l.out.frames = out
+	if n := l.out.len(); n > maxUnsent {
+		l.failLocked(fmt.Errorf("node %d takes no data: %d bytes wait for it", l.Peer, n))
 		return false
 	}
 	l.pending.Store(true)
 	return true
+}
+
+// QueueWith is Queue for a queue whose last frame lacks its data part. The link sends data in its place,
+// and is one of the readers until then.
+func (l *Link) QueueWith(out, data []byte, readers *Readers) bool {
+	if l.err == nil {
+		l.out.attach(len(out), data, readers)
+	}
+	return l.Queue(out)
 }
 
 // Append queues one frame.
@@ -116,16 +123,16 @@ func (l *Link) Send() {
 		return
 	}
 	l.mu.Lock()
-	if l.writing || l.err != nil || len(l.out) == 0 && len(l.bulk) == 0 {
+	if l.writing || l.err != nil || l.out.len() == 0 && len(l.bulk) == 0 {
 		l.mu.Unlock()
 		return
 	}
-	if len(l.out) <= inlineUnsent && len(l.out)+int(l.ahead.Load()) <= inlineAhead && len(l.bulk) == 0 {
+	if l.out.len() <= inlineUnsent && l.out.len()+int(l.ahead.Load()) <= inlineAhead && len(l.bulk) == 0 {
 		l.writing = true
 		l.writeOutLocked() // only once: the link's goroutine writes frames that come meanwhile
 		l.writing = false
 	}
-	left := l.err == nil && (len(l.out) > 0 || len(l.bulk) > 0)
+	left := l.err == nil && (l.out.len() > 0 || len(l.bulk) > 0)
 	l.mu.Unlock()
 	if left {
 		l.wakeWriter()
@@ -166,8 +173,8 @@ func (l *Link) Write() {
 // with the frames in out, so that neither kind waits for more than one write of the other.
 func (l *Link) writeLocked() {
 	l.writing = true
-	for l.err == nil && (len(l.out) > 0 || len(l.bulk) > 0) {
-		if len(l.out) > 0 {
+	for l.err == nil && (l.out.len() > 0 || len(l.bulk) > 0) {
+		if l.out.len() > 0 {
 			l.writeOutLocked()
 		}
 		if l.err == nil && len(l.bulk) > 0 {
@@ -178,42 +185,19 @@ func (l *Link) writeLocked() {
 }
 
 func (l *Link) writeOutLocked() {
-	buf := l.out
-	l.out, l.spare = l.spare[:0], nil
+	q := l.out
+	l.out, l.spare = l.spare, queue{}
 	l.pending.Store(len(l.bulk) > 0)
-	l.ahead.Add(int64(len(buf)))
+	l.ahead.Add(int64(q.len()))
 	l.mu.Unlock()
-	var err error
-	for rest := buf; len(rest) > 0 && err == nil; {
-		piece := rest[:min(len(rest), writePiece)]
-		rest = rest[len(piece):]
-		err = l.write(piece)
-	}
+	w := l.beginWrite()
+	q.writeTo(&w)
+	err := w.end()
 	l.mu.Lock()
-	if cap(buf) <= 16<<20 {
-		l.spare = buf[:0]
-	}
+	l.spare = q.emptied()
 	if err != nil {
 		l.failLocked(err)
 	}
-}
-
-// write writes the parts one after the other, in few calls of the system.
-func (l *Link) write(parts ...[]byte) (err error) {
-	l.conn.SetWriteDeadline(time.Now().Add(writeTimeout))
-	g := l.records
-	if g != nil {
-		g.Gather()
-	}
-	for _, p := range parts {
-		if _, err = l.conn.Write(p); err != nil {
-			return err
-		}
-	}
-	if g != nil {
-		err = g.Release()
-	}
-	return err
 }
 
 // Over returns a flag that is true once the link is closed.
@@ -234,7 +218,7 @@ func (l *Link) failLocked(err error) {
 		return
 	}
 	l.err = err
-	l.out, l.bulk = l.out[:0], nil
+	l.out, l.bulk = l.out.emptied(), nil
 	l.over.Store(true)
 	close(l.closed)
 	// Close the socket itself: closing a TLS session sends a message first and may block.

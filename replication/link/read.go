@@ -16,19 +16,19 @@ const readBuffer = 1 << 20
 // reused.
 var readBuffers = sync.Pool{New: func() any { return new([readBuffer]byte) }}
 
-// linkReader splits a link's bytes into frames. Unhandled bytes are in buf[at:have]; the data part of a
-// long call is read directly into a Body.
+// linkReader splits a link's bytes into frames. Unhandled bytes are in buf[at:have]; a long data part
+// is read directly into a Body.
 type linkReader struct {
 	link     *Link
 	buf      []byte
 	at, have int
-	body     *Body // of the call whose header and meta part are buf[at:have]
+	body     *Body // of the frame whose header and meta part are buf[at:have]
 	got      int   // bytes of body
 }
 
 // Read handles frames until the connection ends. It calls handle for each frame, whose bytes are valid
 // until handle returns. It calls batch when the buffer has no whole frame left and no more data has
-// come, or after a megabyte. The data part of a long call may be kept: see TakeBody.
+// come, or after a megabyte. A long data part may be kept: see TakeBody.
 //
 // A peer that opened the link sends a beacon every fifth of a second. Data that comes after a long
 // silence was delayed for that time, on the network or in the buffers of a process that stood still. It
@@ -97,7 +97,7 @@ func (r *linkReader) frame(handle func(h wire.Header, meta, data []byte) error) 
 		size, data = head, r.body.data
 	case len(rest) >= size:
 		data = rest[head:size]
-	case h.Type == wire.Call && bodyMin <= h.DataLen && h.DataLen <= bodyMax:
+	case hasBody(h):
 		if len(rest) < head {
 			r.need(head)
 			return false, nil

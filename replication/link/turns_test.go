@@ -114,8 +114,7 @@ func TestBulkTurns(t *testing.T) {
 	group.Wait()
 }
 
-// someFrames returns frames as a link carries them: calls with data parts that become bodies, calls
-// without, and other frames between them.
+// someFrames returns frames as a link carries them: calls, and operations between them.
 func someFrames(sizes []int) (all []byte) {
 	for i, size := range sizes {
 		typ := wire.Call
@@ -169,7 +168,7 @@ func (p *pieces) Read(b []byte) (int, error) {
 // body that was taken stays as it is.
 func TestReadBodies(t *testing.T) {
 	sizes := []int{0, 1 << 20, 10, bodyMin, bodyMin - 1, 3 << 20, 1 << 20, 1 << 20, 2 << 20, 200 << 10, bodyMax,
-		bodyMax + 1, 7}
+		bodyMax + 1, bodyMin + 1, 2 * bodyMin, 2*bodyMin + 1, 252 << 10, 7}
 	all := someFrames(sizes)
 	for _, cut := range []int{1 << 30, 1 << 20, 16 << 10, 4093, 333} {
 		seen, err := readCut(all, cut)

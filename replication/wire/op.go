@@ -41,6 +41,11 @@ const (
 // of the source volume, and the newest operation of that volume that had committed when the clone was
 // sequenced.
 func AppendPrepare(dst []byte, op *lsfs.Op, source vol.OpID) []byte {
+	return appendBlockData(AppendPrepareHead(dst, op, source), op.Blocks)
+}
+
+// AppendPrepareHead is AppendPrepare without the data part, which the caller sends behind it.
+func AppendPrepareHead(dst []byte, op *lsfs.Op, source vol.OpID) []byte {
 	at := len(dst)
 	dst = Begin(dst)
 	var m [opLen]byte
@@ -71,10 +76,12 @@ func AppendPrepare(dst []byte, op *lsfs.Op, source vol.OpID) []byte {
 	default:
 		dst = append(dst, op.State...)
 	}
-	metaLen := len(dst) - at - HeaderLen
-	dst = appendBlockData(dst, op.Blocks)
-	return End(dst, at, Header{Type: Prepare, Volume: uint64(op.Volume), Epoch: uint64(op.ID.Epoch),
-		Seq: uint64(op.ID.Seq)}, metaLen)
+	dataLen := 0
+	for i := range op.Blocks {
+		dataLen += len(op.Blocks[i].Data)
+	}
+	return EndBefore(dst, at, Header{Type: Prepare, Volume: uint64(op.Volume), Epoch: uint64(op.ID.Epoch),
+		Seq: uint64(op.ID.Seq)}, len(dst)-at-HeaderLen, dataLen)
 }
 
 func appendBlocks(dst []byte, blocks []dedup.Block) []byte {

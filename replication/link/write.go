@@ -1,0 +1,48 @@
+package link
+
+import (
+	"net"
+	"time"
+)
+
+const (
+	writePiece   = 1 << 20 // writeTimeout applies to each piece, so that a slow link is not closed
+	writeTimeout = 5 * time.Second
+)
+
+// writer writes some buffers to a connection, in few calls of the system. After an error it writes nothing more.
+type writer struct {
+	conn    net.Conn
+	records *recordConn // nil: there is none
+	left    int         // bytes of the piece for which the deadline was set
+	err     error
+}
+
+// beginWrite returns a writer, which the caller ends. There is one at a time (Link.writing).
+func (l *Link) beginWrite() writer {
+	if l.records != nil {
+		l.records.Gather()
+	}
+	return writer{conn: l.conn, records: l.records}
+}
+
+// write does not use p after it has returned.
+func (w *writer) write(p []byte) {
+	for len(p) > 0 && w.err == nil {
+		if w.left == 0 {
+			w.conn.SetWriteDeadline(time.Now().Add(writeTimeout))
+			w.left = writePiece
+		}
+		n := min(len(p), w.left)
+		_, w.err = w.conn.Write(p[:n])
+		p, w.left = p[n:], w.left-n
+	}
+}
+
+// end sends the records that still wait, and returns the first error.
+func (w *writer) end() error {
+	if w.err == nil && w.records != nil {
+		return w.records.Release()
+	}
+	return w.err
+}
