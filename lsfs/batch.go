@@ -131,7 +131,7 @@ func (b *batch) reset() {
 
 // find returns the index in fresh of the block with this slot.
 func (b *batch) find(slot uint64) (int, bool) {
-	for h := freshHash(slot); ; h = (h + 1) % freshSlots {
+	for h := freshHash(slot); ; h = (h + freshStep) % freshSlots {
 		i := int(b.slots.at[h]) - 1
 		if i < 0 {
 			return 0, false
@@ -152,7 +152,16 @@ type freshTable struct {
 // freshSlots is four times what a batch can store, so that a search is short.
 const freshSlots = 4 * batchBlocks
 
-func freshHash(slot uint64) uint64 { return slot * 0x9e3779b97f4a7c15 >> 40 % freshSlots }
+// A long write gets slots that follow each other. So many of them share a cache line of the table. A search goes on in
+// the next line, because this one may be full; an odd step reaches all places.
+const (
+	freshRun  = 32
+	freshStep = freshRun + 1
+)
+
+func freshHash(slot uint64) uint64 {
+	return (slot/freshRun*0x9e3779b97f4a7c15>>40*freshRun + slot%freshRun) % freshSlots
+}
 
 func (t *freshTable) reset() {
 	for _, h := range t.used {
@@ -165,7 +174,7 @@ func (t *freshTable) reset() {
 func (t *freshTable) put(slot uint64, i int) {
 	h := freshHash(slot)
 	for t.at[h] != 0 {
-		h = (h + 1) % freshSlots
+		h = (h + freshStep) % freshSlots
 	}
 	t.at[h] = uint16(i + 1)
 	t.used = append(t.used, uint16(h))

@@ -145,8 +145,7 @@ func (s *Store) runBatch(refuse bool) {
 	b.reset()
 	b.plan()
 	s.known = b.known
-	s.foreseeProbes(b.ops)
-	ready := len(b.ops)
+	foreseen, ready := s.foreseeProbes(b.ops), len(b.ops)
 	if b.several() {
 		ready = s.prefetch(b.ops, &s.bids)
 	}
@@ -157,6 +156,9 @@ func (s *Store) runBatch(refuse bool) {
 			// on without an unreadable page is the last of its commit: later ones may need that page.
 			s.putBack(i)
 			break
+		}
+		if i == foreseen {
+			foreseen += s.foreseeProbes(b.ops[i:])
 		}
 		s.waiting.Add(-int64(op.payloadBytes))
 		if op.err == nil {

@@ -12,16 +12,28 @@ import (
 // foreseeMost bounds the blocks that are looked at, so that their lines stay in the processor's cache.
 const foreseeMost = 1024
 
-// foreseeProbes asks for the places of the index in which staging looks for equal blocks.
-func (s *state) foreseeProbes(ops []*Op) {
-	left := foreseeMost
-	for _, op := range ops {
-		blocks := op.Blocks[:min(len(op.Blocks), left)]
+// ForeseePins asks for the places of the index in which Pin looks for these fingerprints. Concurrent calls are allowed.
+func (s *Store) ForeseePins(fps []dedup.Fingerprint) {
+	for i := range fps {
+		s.index.Prefetch(&fps[i])
+	}
+}
+
+// probesMost is for how many blocks staging asks at a time. It copies them too, so more would drive the lines of the
+// index out of the cache before they are used.
+const probesMost = 48
+
+// foreseeProbes asks for the places of the index in which staging looks for equal blocks. It does so for the first
+// operations, at least one, and returns their number.
+func (s *state) foreseeProbes(ops []*Op) (n int) {
+	for asked := 0; n < len(ops) && asked < probesMost; n++ {
+		blocks := ops[n].Blocks[:min(len(ops[n].Blocks), foreseeMost)]
 		for i := range blocks {
 			s.index.Prefetch(&blocks[i].Fingerprint)
 		}
-		left -= len(blocks)
+		asked += len(blocks)
 	}
+	return n
 }
 
 // foreseeApply asks for the words and entries that the writes of a batch change, and for all that ends with the blocks

@@ -25,6 +25,8 @@ type Pool interface {
 	// refers to it is done.
 	Pin(fp *dedup.Fingerprint) (lsfs.BID, bool)
 	Unpin(id lsfs.BID)
+	// ForeseePins says that Pin will be called soon with these fingerprints. It only saves time.
+	ForeseePins(fps []dedup.Fingerprint)
 	// Recall is like Pin, but does I/O if it has to.
 	Recall(ctx context.Context, fp *dedup.Fingerprint) (lsfs.BID, bool)
 	// ReadFingerprint reads the stored form of a block; Data lies in buf.

@@ -234,6 +234,9 @@ func (n *Node) reduce(w *work, start vol.BlockNo, data []byte, dup, compress boo
 		group := data[:min(len(data), dedup.GroupBlocks*dedup.BlockSize)]
 		data = data[len(group):]
 		d.Fingerprints(&w.fps, group)
+		if dup && len(group) > dedup.BlockSize {
+			n.pool.ForeseePins(w.fps[:len(group)/dedup.BlockSize])
+		}
 		for i := 0; len(group) > 0; i, group = i+1, group[dedup.BlockSize:] {
 			block := group[:dedup.BlockSize]
 			b := dedup.Block{Fingerprint: w.fps[i]}

@@ -283,6 +283,8 @@ func (s *store) Pin(fp *dedup.Fingerprint) (lsfs.BID, bool) {
 	return c.id, true
 }
 
+func (s *store) ForeseePins([]dedup.Fingerprint) {}
+
 // Recall is Pin, which reads.
 func (s *store) Recall(_ context.Context, fp *dedup.Fingerprint) (lsfs.BID, bool) {
 	s.look()
