@@ -81,8 +81,8 @@ func (b *bench) partTable(ctx context.Context) (string, error) {
 		fmt.Fprintf(&t, "| %s | %d |\n", row.name, row.took.Microseconds())
 	}
 	fmt.Fprintf(&t, "\n| copies | 64K random, %d %% reads, %d at once, IOPS "+
-		"| durable writes of %d MiB in order, MiB/s | us that busy processors are stopped for each MiB "+
-		"|\n|--:|--:|--:|--:|\n", mixedReads, mixedDepth, longBytes>>20)
+		"| durable writes of %d MiB in order, MiB/s | the same beside busy processors "+
+		"| us that these are stopped for each MiB |\n|--:|--:|--:|--:|--:|\n", mixedReads, mixedDepth, longBytes>>20)
 	for n := 1; n <= len(copies); n++ {
 		mixed, err := mixedRate(copies[:n], b.runtime)
 		if err != nil {
@@ -92,11 +92,11 @@ func (b *bench) partTable(ctx context.Context) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		charge, err := longCharge(copies[:n], b.runtime)
+		busy, charge, err := longBesideBusy(copies[:n], b.runtime)
 		if err != nil {
 			return "", err
 		}
-		fmt.Fprintf(&t, "| %d | %.0f | %.0f | %d |\n", n, mixed, long, charge.Microseconds())
+		fmt.Fprintf(&t, "| %d | %.0f | %.0f | %.0f | %d |\n", n, mixed, long, busy, charge.Microseconds())
 	}
 	return t.String(), nil
 }
@@ -187,17 +187,15 @@ func longRate(copies []*device.Metered, length time.Duration) (float64, error) {
 	return float64(written>>20) / time.Since(began).Seconds(), nil
 }
 
-// longCharge returns how long the host stops the processors for each MiB of long writes. Stops that also occur without
-// writes are subtracted.
-func longCharge(copies []*device.Metered, length time.Duration) (time.Duration, error) {
+// longBesideBusy is longRate while all processors are busy. charge is how long the host stops them for each MiB. Stops
+// that also occur without writes are subtracted.
+func longBesideBusy(copies []*device.Metered, length time.Duration) (rate float64, charge time.Duration, err error) {
 	usual := stoppedDuring(func() { time.Sleep(length) })
-	var rate float64
-	var err error
 	stopped := stoppedDuring(func() { rate, err = longRate(copies, length) })
 	if err != nil {
-		return 0, err
+		return 0, 0, err
 	}
-	return time.Duration(float64(max(stopped-usual, 0)) / (rate * length.Seconds())), nil
+	return rate, time.Duration(float64(max(stopped-usual, 0)) / (rate * length.Seconds())), nil
 }
 
 // roundTrip is the mean time until another process has answered a short message over loopback.
