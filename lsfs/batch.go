@@ -152,8 +152,8 @@ type freshTable struct {
 // freshSlots is four times what a batch can store, so that a search is short.
 const freshSlots = 4 * batchBlocks
 
-// A long write gets slots that follow each other. So many of them share a cache line of the table. A search goes on in
-// the next line, because this one may be full; an odd step reaches all places.
+// A long write gets slots that follow each other, so a run of them shares a cache line of the table. A search goes on
+// in the next line, because a run may fill its line. An odd step reaches all places.
 const (
 	freshRun  = 32
 	freshStep = freshRun + 1
