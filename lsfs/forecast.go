@@ -20,6 +20,9 @@ func (r replayed) perPage() float64 { return float64(r.commits) / float64(r.read
 const (
 	// forecastSample: the first point is where one page in so many was read. Each further one needs twice as many.
 	forecastSample = 64
+	// forecastLate: if one page in so many was read at the first point, a second one would come late or never. The
+	// line through the first one is then level.
+	forecastLate = 4
 	// preloadPart: all pages are read if the forecast is one missing page in so many. The two ways take about the same
 	// time at one in three, and after random writes a forecast is about half of the truth.
 	preloadPart = 6
@@ -31,11 +34,14 @@ func (f *forecast) wantsAll(commits, missing int64) bool {
 	if now.read <= f.pages/forecastSample || now.read < 2*was.read {
 		return false
 	}
-	if f.last = now; was.commits == 0 || f.length() <= commits {
+	f.last = now
+	first := was.commits == 0
+	if first && now.read < f.pages/forecastLate || f.length() <= commits {
 		return false
 	}
 	perPage := now.perPage()
-	if growth := perPage - was.perPage(); growth > 0 && !f.seeks {
+	if !first && !f.seeks {
+		growth := max(0, perPage-was.perPage())
 		perPage += growth * float64(f.length()-commits) / float64(commits-was.commits)
 	}
 	return missing/preloadPart < int64(float64(f.length())/perPage)-now.read

@@ -37,3 +37,22 @@ func TestForecast(t *testing.T) {
 		}
 	}
 }
+
+// TestForecastFromOnePoint: where the first commits read a large part of the pages, the first point decides.
+func TestForecastFromOnePoint(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		read, length int64 // after 10 commits, of 1000 pages
+		want         bool
+	}{
+		{100, 40, false}, // a second point comes soon
+		{350, 40, true},
+		{600, 40, true},
+		{350, 11, false}, // the log ends
+	} {
+		f := forecast{pages: 1000, length: func() int64 { return c.length }}
+		if all := f.wantsAll(10, f.pages-c.read); all != c.want {
+			t.Errorf("%+v: all pages are read: %v", c, all)
+		}
+	}
+}
