@@ -81,6 +81,9 @@ func (c *mover) empty(n uint32, why purpose) {
 //
 // Reading only headers and live blocks was tried. It spares two thirds of the bytes where a seventh is live, but the
 // many short reads take as long.
+//
+// So were reads and writes of 128 KiB with pauses between them, here and in checkpoints. A host's write that meets one
+// waits less, but many more writes meet one: hosts with few writes under way lose up to an eighth of their rate.
 func (c *mover) read(n uint32) error {
 	unreadable := 0
 	for at := uint32(0); at < c.segs.Bytes; at += fillPart {
