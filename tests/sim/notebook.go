@@ -20,6 +20,13 @@ func (b *book) cut(r *random) {
 	b.text = b.text[:r.n(len(b.text)+1)]
 }
 
+// lose empties the book, as if its file were deleted.
+func (b *book) lose() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.text = nil
+}
+
 // notebook is a process's access to the book of its node.
 type notebook struct{ p *process }
 

@@ -39,6 +39,30 @@ func (w *world) restartedAlone(dark bool) {
 	w.mend(func() {})
 }
 
+// notesLost: an owner that is alone loses its notes in a restart. Its new list begins after writes that the other node
+// missed, and has another block of the same chunk.
+func (w *world) notesLost() {
+	const recentOps = 4096 // a list without notes begins so many operations before the process
+	c := w.clients[0]
+	late, early, elsewhere := c.regs[1][0], c.regs[1][1:runBlocks], c.regs[1][runBlocks]
+	c.pinned(1, elsewhere, time.Minute)
+	w.procs[2].kill(false)
+	w.await("node 1 alone", func() bool { return len(w.court.record(1).InSync) == 1 })
+	for _, reg := range early { // several, because a host may write zeros
+		c.pinned(1, reg, time.Minute)
+	}
+	for range recentOps {
+		c.pinned(1, elsewhere, time.Minute)
+	}
+	w.procs[1].kill(false)
+	w.books[1].lose()
+	w.revive(1)
+	w.await("node 1 owns", func() bool { return w.serves(1) })
+	c.pinned(1, late, time.Minute)
+	w.revive(2)
+	w.mend(func() {})
+}
+
 // refill kills node 2, has a host write to all its blocks, and starts node 2 again.
 func (w *world) refill(c *client) {
 	w.procs[2].kill(false)

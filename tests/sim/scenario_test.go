@@ -92,6 +92,7 @@ var scenarios = []scenario{
 		play: func(w *world) { w.restartedAlone(false) }},
 	{name: "an owner that is dark while a replica is away", nodes: 2, lists: true,
 		play: func(w *world) { w.restartedAlone(true) }},
+	{name: "an owner that loses its notes of a long absence", nodes: 2, lists: true, play: (*world).notesLost},
 	{name: "writes while missed blocks are sent", nodes: 2, lists: true, play: (*world).writesWhileFilled},
 	{name: "killed while it is filled", nodes: 2, play: (*world).killedWhileFilled},
 	{name: "written after a resync broke off", nodes: 2, play: (*world).brokenOff},
