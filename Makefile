@@ -76,6 +76,7 @@ test:
 beside:
 	chrt --idle 0 $(MAKE) --no-print-directory lint
 	chrt --idle 0 $(MAKE) --no-print-directory sim-short
+	chrt --idle 0 $(MAKE) --no-print-directory mutants
 	chrt --idle 0 $(MAKE) --no-print-directory unit UNIT_PACKAGES='$(PATIENT_PACKAGES)'
 	chrt --idle 0 $(MAKE) --no-print-directory race RACE_PACKAGES='$(PATIENT_PACKAGES)'
 
