@@ -25,6 +25,7 @@
 //	go run ./tests/bench -before PROGRAM    all rows beside another build of twinsan
 //	go run ./tests/bench -profile           CPU profiles of the owner for each row
 //
+// It measures bin/twinsan, which "make bench BENCH=FLAGS" builds first.
 // The raw numbers of every measurement are saved next to the table.
 package main
 
