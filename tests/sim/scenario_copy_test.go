@@ -28,8 +28,7 @@ func (w *world) replicasTail() {
 // restartedAlone: an owner that is alone restarts between two writes that the other node misses.
 func (w *world) restartedAlone(dark bool) {
 	c := w.clients[0]
-	w.procs[2].kill(false)
-	w.await("node 1 alone", func() bool { return len(w.court.record(1).InSync) == 1 })
+	w.killReplica()
 	c.pinned(1, c.regs[1][0], time.Minute)
 	w.procs[1].kill(dark)
 	w.revive(1)
@@ -46,8 +45,7 @@ func (w *world) notesLost() {
 	c := w.clients[0]
 	late, early, elsewhere := c.regs[1][0], c.regs[1][1:runBlocks], c.regs[1][runBlocks]
 	c.pinned(1, elsewhere, time.Minute)
-	w.procs[2].kill(false)
-	w.await("node 1 alone", func() bool { return len(w.court.record(1).InSync) == 1 })
+	w.killReplica()
 	for _, reg := range early { // several, because a host may write zeros
 		c.pinned(1, reg, time.Minute)
 	}
@@ -65,8 +63,7 @@ func (w *world) notesLost() {
 
 // refill kills node 2, has a host write to all its blocks, and starts node 2 again.
 func (w *world) refill(c *client) {
-	w.procs[2].kill(false)
-	w.await("node 1 alone", func() bool { return len(w.court.record(1).InSync) == 1 })
+	w.killReplica()
 	for _, reg := range c.regs[1] {
 		c.pinned(1, reg, time.Minute)
 	}
@@ -124,8 +121,7 @@ func (w *world) equalChunks() int64 {
 // have it on its disk when it begins to fill its replica.
 func (w *world) storedLate() {
 	c := w.clients[0]
-	w.procs[2].kill(false)
-	w.await("node 1 alone", func() bool { return len(w.court.record(1).InSync) == 1 })
+	w.killReplica()
 	w.setDelay(60 * time.Millisecond)
 	w.setSlow(2, 100*time.Millisecond)
 	w.revive(2)
@@ -143,8 +139,7 @@ func (w *world) storedLate() {
 func (w *world) writesWhileFilled() {
 	c := w.clients[0]
 	regs := c.regs[1][runBlocks:]
-	w.procs[2].kill(false)
-	w.await("node 1 alone", func() bool { return len(w.court.record(1).InSync) == 1 })
+	w.killReplica()
 	for _, reg := range regs {
 		c.pinned(1, reg, time.Minute)
 	}
@@ -192,8 +187,7 @@ func (w *world) clone(c *client, dst, src []*register) bool {
 // it lacks.
 func (w *world) cloneWhileFilled() {
 	c := w.clients[0]
-	w.procs[2].kill(false)
-	w.await("node 1 alone", func() bool { return len(w.court.record(1).InSync) == 1 })
+	w.killReplica()
 	for _, reg := range c.regs[1][:runBlocks] {
 		c.pinned(1, reg, time.Minute)
 	}
@@ -290,8 +284,7 @@ func (w *world) snapshotsWhileFilled() {
 	for _, reg := range c.regs[1] {
 		c.pinned(1, reg, time.Minute)
 	}
-	w.procs[2].kill(false)
-	w.await("node 1 alone", func() bool { return len(w.court.record(1).InSync) == 1 })
+	w.killReplica()
 	for i, reg := range c.regs[1] {
 		if i == runBlocks {
 			if err := w.takeSnapshot(1, 1000); err != nil {
@@ -337,8 +330,7 @@ func (w *world) snapshotDeleted() {
 		c.pinned(1, reg, time.Minute)
 		w.take(1)
 	}
-	w.procs[2].kill(false)
-	w.await("node 1 alone", func() bool { return len(w.court.record(1).InSync) == 1 })
+	w.killReplica()
 	ready := w.court.listed(true)
 	if len(ready) != 3 {
 		w.fail("%s: three snapshots", wrongScenario)

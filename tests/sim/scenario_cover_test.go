@@ -109,8 +109,7 @@ func (w *world) beginsAsSnapshot(lost bool) {
 	for _, reg := range c.regs[1][:runBlocks] {
 		c.pinned(1, reg, time.Minute)
 	}
-	w.procs[2].kill(false)
-	w.await("node 1 alone", func() bool { return len(w.court.record(1).InSync) == 1 })
+	w.killReplica()
 	if lost {
 		w.procs[1].kill(false)
 	}

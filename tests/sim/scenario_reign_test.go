@@ -131,8 +131,7 @@ func (w *world) brokenLinks() {
 func (w *world) brokenWhileTakenIn() {
 	reg := w.clients[0].regs[1][0]
 	w.clients[0].pinned(1, reg, time.Minute)
-	w.procs[2].kill(false)
-	w.await("node 1 alone", func() bool { return len(w.court.record(1).InSync) == 1 })
+	w.killReplica()
 	var over atomic.Bool
 	w.open.Go(func() {
 		for i := uint64(0); !over.Load() && w.failure() == "" &&
@@ -405,8 +404,7 @@ func (w *world) aloneLook(reg *register) {
 func (w *world) emptiedBeforeGrow() {
 	reg := w.clients[0].regs[1][0]
 	w.clients[0].pinned(1, reg, time.Minute)
-	w.procs[2].kill(false)
-	w.await("node 1 alone", func() bool { return len(w.court.record(1).InSync) == 1 })
+	w.killReplica()
 	w.clients[0].pinned(1, reg, time.Minute)
 	var caught atomic.Pointer[replication.Change]
 	end := w.catching(func(ch replication.Change) bool {
@@ -445,8 +443,7 @@ func (w *world) aloneWith(emptied bool) {
 		w.procs[2].kill(false)
 		w.replaceDisk(2, newDisk())
 	} else {
-		w.procs[2].kill(false)
-		w.await("node 1 alone", func() bool { return len(w.court.record(1).InSync) == 1 })
+		w.killReplica()
 		w.clients[0].pinned(1, reg, time.Minute)
 		w.procs[1].kill(true)
 	}
@@ -496,8 +493,7 @@ func (w *world) olderAlone() {
 func (w *world) loneRestart() {
 	c := w.clients[0]
 	c.pinned(1, c.regs[1][0], time.Minute)
-	w.procs[2].kill(false)
-	w.await("node 1 alone", func() bool { return len(w.court.record(1).InSync) == 1 })
+	w.killReplica()
 	for _, reg := range c.regs[1] {
 		c.pinned(1, reg, time.Minute)
 	}

@@ -254,8 +254,7 @@ func (w *world) stoppedReplica() {
 func (w *world) lyingDisk() {
 	c := w.clients[0]
 	c.pinned(1, c.regs[1][0], time.Minute)
-	w.procs[2].kill(false)
-	w.await("node 1 alone", func() bool { return len(w.court.record(1).InSync) == 1 })
+	w.killReplica()
 	for _, reg := range c.regs[1] {
 		c.pinned(1, reg, time.Minute)
 	}
@@ -274,8 +273,7 @@ func (w *world) lostBlock() {
 	w.rot = true
 	c, reg := w.clients[0], w.clients[0].regs[1][0]
 	c.pinned(1, reg, time.Minute)
-	w.procs[2].kill(false)
-	w.await("node 1 alone", func() bool { return len(w.court.record(1).InSync) == 1 })
+	w.killReplica()
 	for _, reg := range c.regs[1] {
 		for w.put(c, 1, reg, stamp(uint64(500+reg.no), true)) != nil && w.failure() == "" {
 		}

@@ -378,8 +378,7 @@ func (w *world) everyDoorKnows() {
 func (w *world) strayOfDead() {
 	c, reg := w.clients[0], w.clients[0].regs[1][0]
 	c.pinned(1, reg, time.Minute)
-	w.procs[2].kill(false)
-	w.await("node 1 alone", func() bool { return len(w.court.record(1).InSync) == 1 })
+	w.killReplica()
 	w.setSlow(2, 5*time.Second)
 	w.revive(2)
 	c.pinned(2, reg, time.Minute)
@@ -401,8 +400,7 @@ func (w *world) strayOfDeadUnseen() {
 	c, reg := w.clients[0], w.clients[0].regs[1][0]
 	c.pinned(1, reg, time.Minute)
 	for range 6 {
-		w.procs[2].kill(false)
-		w.await("node 1 alone", func() bool { return len(w.court.record(1).InSync) == 1 })
+		w.killReplica()
 		w.setSlow(2, 5*time.Second)
 		w.revive(2)
 		c.pinned(2, reg, time.Minute)

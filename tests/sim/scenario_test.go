@@ -164,6 +164,12 @@ func (w *world) await(what string, ok func() bool) {
 	}
 }
 
+// killReplica kills node 2, and waits until node 1 alone is in sync for volume 1.
+func (w *world) killReplica() {
+	w.procs[2].kill(false)
+	w.await("node 1 alone", func() bool { return len(w.court.record(1).InSync) == 1 })
+}
+
 func (w *world) serves(id replication.NodeID) bool {
 	p, _ := w.processAt(id)
 	if p == nil {
@@ -307,8 +313,7 @@ func (w *world) oneWay() {
 func (w *world) killedAfterGrow() {
 	reg := w.clients[0].regs[1][0]
 	w.clients[0].pinned(1, reg, time.Minute)
-	w.procs[2].kill(false)
-	w.await("node 1 alone", func() bool { return len(w.court.record(1).InSync) == 1 })
+	w.killReplica()
 	var over atomic.Bool
 	w.open.Go(func() {
 		for i := uint64(0); !over.Load() && w.failure() == "" &&
@@ -396,8 +401,7 @@ func (w *world) readUncommitted() {
 // the register gets when decide is called.
 func (w *world) takeInLate(reg *register) (decide func()) {
 	w.clients[0].pinned(1, reg, time.Minute)
-	w.procs[2].kill(false)
-	w.await("node 1 alone", func() bool { return len(w.court.record(1).InSync) == 1 })
+	w.killReplica()
 	var caught atomic.Pointer[replication.Change]
 	end := w.catching(func(ch replication.Change) bool {
 		if ch.Grow != 0 {
