@@ -43,7 +43,7 @@ UNIT_PACKAGES    := $(PACKAGES)
 # Prompt packages with tests that the race detector leaves out (lab.Race).
 TWICE_PACKAGES   := ./backup ./server/iscsi
 
-.PHONY: help build demo test lint format vulnerabilities unit race fuzz sim sim-short sim-test sim-hours mutants beside e2e e2e-short e2e-upgrade conformance guest screenshots kills crash rot bench bench-ha bench-space bench-open bench-budget bench-64t bench-snapshots bench-writes bench-backups bench-corpus soak package package-test manuals install gen clean FORCE
+.PHONY: help build demo test lint format vulnerabilities unit race fuzz sim sim-short sim-test sim-hours mutants beside e2e e2e-short e2e-upgrade conformance guest screenshots kills crash models rot bench bench-ha bench-space bench-open bench-budget bench-64t bench-snapshots bench-writes bench-backups bench-corpus soak package package-test manuals install gen clean FORCE
 
 ## build: the one binary, bin/twinsan
 build: bin/twinsan
@@ -105,7 +105,7 @@ race:
 	tests/install.sh race
 	CGO_ENABLED=1 GORACE='$(DETECTOR) $(GORACE)' $(AGAIN) $(GO) test -race -timeout 40m $(RACE_FLAGS) $(RACE_PACKAGES)
 
-# Of the simulator: how many seeds, the first one (0: from the clock), virtual time of each.
+# Of the simulator and the models: how many seeds, and the first one (0: from the clock). Virtual time of a simulated one.
 SEEDS  ?= 1000
 SEED   ?= 0
 LENGTH ?= 60s
@@ -170,6 +170,10 @@ kills:
 ## crash: STATES crash states of the store, from seed FIRST on
 crash:
 	$(GO) test ./lsfs -run '^TestCrashStates$$' -v -timeout 0 -crash.states $(STATES) -crash.first $(FIRST)
+
+## models: the tests of the store, the random ones with SEEDS seeds from SEED
+models:
+	$(GO) test -tags invariants -timeout 0 ./lsfs -lsfs.seed $(if $(filter 0,$(SEED)),$(shell date +%s),$(SEED)) -lsfs.seeds $(SEEDS)
 
 ## rot: one bit flipped in every 4 KiB of a store of MIB
 rot:

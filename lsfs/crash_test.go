@@ -4,8 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"flag"
-	"fmt"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
@@ -20,40 +18,12 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-var seedFlag = flag.Uint64("lsfs.seed", 0, "run the random tests with this seed only")
-
-// brief says whether a part of all seeds, crash states and rounds is enough: unless the tag
-// "invariants" asks for all of them, as "make unit" does. One seed that is named is run whole.
-func brief() bool { return *seedFlag == 0 && (testing.Short() || !thorough) }
-
 // oneClient skips a test under the race detector. It has one client and checks rules or amounts, so the detector would
 // find nothing that tests with more clients do not, and takes minutes. "make unit" runs it.
 func oneClient(t *testing.T) {
 	t.Helper()
 	if lab.Race {
 		t.Skip("it has one client")
-	}
-}
-
-// eachSeed runs f for a few seeds and those that found something once, or for the
-// one of the flag. Brief runs take a third of the few.
-func eachSeed(t *testing.T, n uint64, f func(t *testing.T, seed uint64), found ...uint64) {
-	if *seedFlag != 0 {
-		f(t, *seedFlag)
-		return
-	}
-	if brief() {
-		n = (n + 2) / 3
-	}
-	seeds := found
-	for seed := uint64(1); seed <= n; seed++ {
-		seeds = append(seeds, seed)
-	}
-	for _, seed := range seeds {
-		ok := t.Run(fmt.Sprint(seed), func(t *testing.T) { f(t, seed) })
-		if !ok {
-			t.Fatalf("replay with: go test ./lsfs -run %s -lsfs.seed=%d", t.Name(), seed)
-		}
 	}
 }
 
