@@ -9,12 +9,14 @@ import (
 // hold is a range of blocks that an operation has locked or waits for. Every sequenced write holds its
 // blocks exclusively until it has committed (W1); slow reads and resyncs hold theirs shared.
 //
-// A clone inside one volume has a second range, its source, which it holds shared. Both ranges are
-// granted at the same moment. Taken one after the other they could deadlock with another clone, or with
-// any other operation that waits for both ranges.
+// A snapshot, and a clone inside one volume, have a second range, their source, which they hold shared.
+// Both ranges are granted at the same moment. Taken one after the other they could deadlock with another
+// clone, or with any other operation that waits for both ranges.
+//
+// Operations are sequenced only inside exclusive holds: a planned move waits for no others (M6).
 type hold struct {
 	start, end vol.BlockNo // half open
-	from, to   vol.BlockNo // half open, shared; empty but for clones
+	from, to   vol.BlockNo // half open, shared; empty but for clones and snapshots
 	exclusive  bool
 	granted    bool
 	waited     bool          // it was not granted at once

@@ -113,8 +113,8 @@ func (v *Volume) letGo(h *hold) {
 }
 
 // execute sequences w inside the range that the caller has locked with h, waits until w has committed,
-// and returns its id. It works even while the volume is being given away, which waits for holders of
-// ranges (M6). It does not sequence w in a later term than that of h: the caller may have read data in
+// and returns its id. It works even while the volume is being given away, which waits for exclusive
+// holds (M6). It does not sequence w in a later term than that of h: the caller may have read data in
 // the earlier one (W1).
 func (v *Volume) execute(w *work, h *hold) (vol.OpID, error) {
 	v.mu.Lock()

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twinsan/twinsan/lsfs"
@@ -24,26 +24,34 @@ import (
 // the operation and gets the snapshot afterwards (snapshotsync.go). A snapshot that was taken or sealed
 // stays correct for ever.
 
-const (
-	// FreezeMax is how long a volume holds writes for a group. After that its writes continue, and the
-	// group's snapshot fails.
-	FreezeMax = 2 * time.Second
-	// frostsMax bounds the groups that hold one volume at a time; more are answered ErrBusy.
-	frostsMax = 64
-)
+// FreezeMax is how long a volume holds writes for a group. After that its writes continue, and the group's snapshot
+// fails.
+const FreezeMax = 2 * time.Second
 
 // ErrNoSnapshot: the volume's owner has no such snapshot.
 var ErrNoSnapshot = errors.New("there is no such snapshot")
 
 // frost is a volume's hold for a group.
 type frost struct {
-	h    *hold
-	done chan struct{} // closed when claim has taken it
+	group vol.ID
+	h     *hold
+	done  chan struct{} // closed when claim has taken it
 }
 
-// wholeVolume returns a hold for the whole volume with its annex. If it is not exclusive, reads continue.
+// listBlock is a block behind the annex, so no volume has it. In range locks it stands for the volume's list of
+// snapshots.
+const listBlock = lsfs.AnnexStart + lsfs.AnnexBlocks
+
+// wholeVolume returns a hold for the whole volume with its annex and its list of snapshots (C6). If it is not
+// exclusive, reads continue.
 func wholeVolume(exclusive bool) *hold {
-	return &hold{end: lsfs.AnnexStart + lsfs.AnnexBlocks, exclusive: exclusive}
+	return &hold{end: listBlock + 1, exclusive: exclusive}
+}
+
+// forSnapshot returns the hold of a snapshot, which reads all blocks and changes the list. Reads continue. Writes wait,
+// and so do other snapshots, those who look at the list (C6), and a planned move (M6).
+func forSnapshot() *hold {
+	return &hold{start: listBlock, end: listBlock + 1, exclusive: true, to: listBlock}
 }
 
 // notOwner turns errElsewhere into ErrNotOwner, the error for callers of this package.
@@ -61,10 +69,7 @@ type snapshots struct {
 	space *space
 	works *workPool
 
-	frosts struct {
-		mu sync.Mutex
-		of map[vol.ID]*frost // by group, for the groups that hold the writes
-	}
+	frozen atomic.Pointer[frost] // nil: no group holds the writes
 }
 
 // ordering is what snapshots need of the volume: a lock on its whole range, and a place in its order.
@@ -98,7 +103,7 @@ func (s *snapshots) await(ctx context.Context, f func() error) error {
 // have been taken (FindSnapshot).
 func (s *snapshots) TakeSnapshot(ctx context.Context, id vol.ID) error {
 	return s.await(ctx, func() error {
-		h := wholeVolume(false)
+		h := forSnapshot()
 		if err := s.of.lock(h, nil, ctx.Done()); err != nil {
 			return notOwner(err)
 		}
@@ -145,41 +150,26 @@ func (s *snapshots) order(h *hold, kind lsfs.OpKind, id vol.ID) (vol.OpID, error
 // error is ErrBusy.
 func (s *snapshots) Freeze(ctx context.Context, group vol.ID) error {
 	return s.await(ctx, func() error {
-		s.frosts.mu.Lock()
-		frozen := s.frosts.of[group] != nil
-		s.frosts.mu.Unlock()
-		if frozen {
-			return ErrBusy // else this call would wait behind writes that the first freeze holds
+		if f := s.frozen.Load(); f != nil && f.group == group {
+			return ErrBusy // else this call would wait for the end of the first freeze
 		}
-		h := wholeVolume(false)
+		h := forSnapshot()
 		if err := s.of.lock(h, nil, ctx.Done()); err != nil {
 			return notOwner(err)
 		}
-		f := &frost{h: h, done: make(chan struct{})}
-		s.frosts.mu.Lock()
-		err := ctx.Err() // the caller has given up
-		switch {
-		case err != nil:
-		case s.frosts.of[group] != nil || len(s.frosts.of) >= frostsMax:
-			err = ErrBusy
-		default:
-			if s.frosts.of == nil {
-				s.frosts.of = map[vol.ID]*frost{}
-			}
-			s.frosts.of[group] = f
-		}
-		s.frosts.mu.Unlock()
-		if err != nil {
+		if err := ctx.Err(); err != nil { // the caller has given up
 			s.of.unlockRange(h)
 			return err
 		}
-		s.spawn(func() { s.lapse(group, f) })
+		f := &frost{group: group, h: h, done: make(chan struct{})}
+		s.frozen.Store(f)
+		s.spawn(func() { s.lapse(f) })
 		return nil
 	})
 }
 
 // lapse thaws the volume after FreezeMax, unless claim has taken the hold before.
-func (s *snapshots) lapse(group vol.ID, f *frost) {
+func (s *snapshots) lapse(f *frost) {
 	t := time.NewTimer(FreezeMax)
 	defer t.Stop()
 	select {
@@ -188,26 +178,18 @@ func (s *snapshots) lapse(group vol.ID, f *frost) {
 	case <-t.C:
 	case <-s.ctx.Done():
 	}
-	s.frosts.mu.Lock()
-	ours := s.frosts.of[group] == f
-	if ours {
-		delete(s.frosts.of, group)
-	}
-	s.frosts.mu.Unlock()
-	if ours {
+	if s.frozen.CompareAndSwap(f, nil) {
 		s.of.unlockRange(f.h)
 	}
 }
 
 // claim takes over the hold of a group; nil: the hold has ended or never was.
 func (s *snapshots) claim(group vol.ID) *frost {
-	s.frosts.mu.Lock()
-	defer s.frosts.mu.Unlock()
-	f := s.frosts.of[group]
-	if f != nil {
-		delete(s.frosts.of, group)
-		close(f.done)
+	f := s.frozen.Load()
+	if f == nil || f.group != group || !s.frozen.CompareAndSwap(f, nil) {
+		return nil
 	}
+	close(f.done)
 	return f
 }
 

@@ -79,6 +79,7 @@ var mutants = []struct{ name, rule string }{
 	{"M6-given", "every take-over counts as a planned move: no lease is waited for"},
 	{"M6-stop", "an owner serves while it gives the volume away"},
 	{"M6-quiet", "a volume is given away with operations in flight"},
+	{"M6-snapshot", "a volume is given away while a snapshot holds it"},
 	{"M7", "a proposal without an answer counts as refused"},
 	{"M10", "a node whose store has failed goes on proposing"},
 	{"M8-life", "a copy of an earlier life of a replica is kept"},
@@ -135,6 +136,7 @@ var mutants = []struct{ name, rule string }{
 	{"S-strangers", "a replica keeps snapshots of another history"},
 	{"S-reconcile", "snapshots that no record names stay"},
 	{"C6-freeze", "the volumes of a group are not held"},
+	{"C6-list", "the owner looks for a snapshot that is still in flight"},
 	{"C7-hold", "a rollback does not wait for what is under way"},
 	{"S-later", "a snapshot is forged from a copy that has moved on, and the difference is not brought"},
 }

@@ -119,6 +119,8 @@ var scenarios = []scenario{
 	{name: "a snapshot is deleted while a replica is away", nodes: 2, play: (*world).snapshotDeleted},
 	{name: "a rollback under a command that reads", nodes: 2, play: (*world).rolledBackUnder},
 	{name: "groups of what is being written", nodes: 2, play: (*world).groupsOfWritten, volumes: 2},
+	{name: "a move while the volume is frozen", nodes: 2, play: (*world).moveWhileFrozen},
+	{name: "a snapshot that its caller gives up", nodes: 2, play: (*world).snapshotGivenUp},
 	{name: "dark while it is filled", nodes: 2, play: (*world).darkWhileFilled},
 	{name: "a volume that begins as a snapshot", nodes: 2, play: func(w *world) { w.beginsAsSnapshot(false) }},
 	{name: "a volume whose origin its owner has lost", nodes: 2, play: func(w *world) { w.beginsAsSnapshot(true) }},
