@@ -13,12 +13,22 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
+// returned notes that the store is done with w, whether it has stored it or not. Called with mu.
+func (v *Volume) returned(w *work) {
+	w.stored = true
+	if v.open--; v.open == 0 {
+		v.still.Broadcast()
+	}
+	if w.from != nil && w.op.Kind == lsfs.OpRollback && v.gone == nil {
+		v.node.spawn(v.rolledBack) // it has frozen the stream (C7)
+	}
+}
+
 // stored handles an operation that is durable here, or written if it is relaxed (W6). It runs between a
 // commit and OnCommit, and the store makes these calls one after the other.
 func (v *Volume) stored(w *work) {
 	v.mu.Lock()
-	v.open--
-	w.stored = true
+	v.returned(w)
 	if w.op.Kind != lsfs.OpCopy {
 		v.local = w.op.ID.Seq
 	}
@@ -27,17 +37,10 @@ func (v *Volume) stored(w *work) {
 	}
 	owned := w.from == nil && w.op.Kind != lsfs.OpCopy && !w.abandon
 	brought := w.from != nil && w.op.Kind == lsfs.OpState
-	rolled := w.from != nil && w.op.Kind == lsfs.OpRollback
 	if brought {
 		v.state.note(bytes.Clone(w.op.State), true)
 	}
-	if v.open == 0 {
-		v.still.Broadcast()
-	}
 	v.mu.Unlock()
-	if rolled {
-		v.node.spawn(v.rolledBack)
-	}
 	if brought {
 		v.state.announce() // before the acknowledgement, so that an answered change is known on every node (C2)
 	}
@@ -49,11 +52,7 @@ func (v *Volume) stored(w *work) {
 // lost handles a work whose volume was deleted or closed before the work was stored.
 func (v *Volume) lost(w *work) {
 	v.mu.Lock()
-	v.open--
-	w.stored = true
-	if v.open == 0 {
-		v.still.Broadcast()
-	}
+	v.returned(w)
 	ours := w.abandon || w.from != nil || w.op.Kind == lsfs.OpCopy // else demote frees it, as soon as mu is free
 	v.mu.Unlock()
 	if ours {
@@ -92,17 +91,10 @@ func (v *Volume) tripped(w *work, err error) bool {
 			l = now // the owner has a new link
 		}
 		v.refuse(l)
-		if w.op.Kind == lsfs.OpRollback {
-			v.copy.frozen = false
-		}
 	default:
 		return false
 	}
-	v.open--
-	w.stored = true
-	if v.open == 0 {
-		v.still.Broadcast()
-	}
+	v.returned(w)
 	v.node.unpin(w) // after a failure the pins still belong to the work
 	v.node.commit.retired = append(v.node.commit.retired, w)
 	return true

@@ -160,8 +160,8 @@ func (v *Volume) thaw() {
 	v.node.pool.Kick()
 }
 
-// rolledBack lets the stream of a replica continue after a rollback. Until then nothing is appended,
-// because the copy may be too small.
+// rolledBack lets the stream of a replica continue after a rollback, also after one that failed. Until then nothing is
+// appended, because the copy may be too small.
 func (v *Volume) rolledBack() {
 	c := v.localCopy()
 	if c != nil {

@@ -138,12 +138,7 @@ type refusing struct {
 
 func (p refusing) Append(op *lsfs.Op) {
 	if op.Kind == lsfs.OpWrite && p.full.Load() {
-		done, count := op.Done, op.Count
-		op.Count = 0 // the store refuses it
-		op.Done = func(op *lsfs.Op, _ error) {
-			op.Done, op.Count = done, count
-			done(op, lsfs.ErrNoSpace)
-		}
+		failWith(op, lsfs.ErrNoSpace)
 	}
 	p.Pool.Append(op)
 }
@@ -196,12 +191,7 @@ func (p *lateWrites) next(full bool) {
 	op := p.ops[0]
 	p.ops = p.ops[1:]
 	if full {
-		done, count := op.Done, op.Count
-		op.Count = 0 // the store refuses it
-		op.Done = func(op *lsfs.Op, _ error) {
-			op.Done, op.Count = done, count
-			done(op, lsfs.ErrNoSpace)
-		}
+		failWith(op, lsfs.ErrNoSpace)
 	}
 	p.Pool.Append(op)
 	p.mu.Unlock()
