@@ -30,7 +30,10 @@ func (f *filling) apply(ctx context.Context, c chunked, blocks uint64, target vo
 	}
 	works, err := f.chunkWorks(ctx, c, &sc, have, start, target)
 	if err == nil {
-		err = stampLast(ctx, c, &sc, works, relaxed)
+		for _, w := range works {
+			w.op.Relaxed = relaxed
+		}
+		works, err = f.storeAhead(ctx, c, &sc, works)
 	}
 	if err != nil {
 		for _, w := range works {
@@ -55,23 +58,23 @@ type chunked interface {
 	PinAt(block vol.BlockNo, fp *dedup.Fingerprint) (lsfs.BID, bool)
 }
 
-// stampLast gives the chunk the owner's version with its last work only. If the replica had moved
-// beyond the common point and the owner had not, the owner's version is the lower one: with the lower
-// version and only a part of the content, no later resync would look at the chunk again (Y1). The log
-// keeps the order of works. So if a loss of power leaves only some of them, the chunk still has the
-// higher version (Y9).
-func stampLast(ctx context.Context, c chunked, sc *wire.SyncChunk, works []*work, relaxed bool) error {
+// storeAhead stores all works but the last if the chunk's version goes down, and returns the works that are left. They
+// still hold pins after an error.
+//
+// The version goes down if the replica had moved beyond the common point and the owner had not. With the lower version
+// and only a part of the content, no later resync would look at the chunk again (Y1). So only the last work carries the
+// lower version, and it waits for the others: one of them may find no room. The log keeps their order if power is lost
+// (Y9).
+func (f *filling) storeAhead(ctx context.Context, c chunked, sc *wire.SyncChunk, works []*work) ([]*work, error) {
 	var have [1]vol.Seq
-	if err := c.ChunkVersions(ctx, sc.Chunk, have[:]); err != nil {
-		return err
+	last := len(works) - 1
+	if err := c.ChunkVersions(ctx, sc.Chunk, have[:]); err != nil || last < 1 || have[0] <= sc.Version {
+		return works, err
 	}
-	for i, w := range works {
-		w.op.Relaxed = relaxed
-		if i < len(works)-1 {
-			w.op.ID.Seq = max(w.op.ID.Seq, have[0])
-		}
+	for _, w := range works[:last] {
+		w.op.ID.Seq = have[0]
 	}
-	return nil
+	return works[last:], f.aside.store(ctx, works[:last], f.missed.allSent)
 }
 
 // chunkWorks builds the operations that make a chunk equal to sc, one for each run of different blocks.

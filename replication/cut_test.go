@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/twinsan/twinsan/dedup"
@@ -14,6 +15,26 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
+// twoDisks formats a disk in memory for nodes 1 and 2. config opens whichever disk the node has by then.
+func twoDisks(t *testing.T) (disks *[3]*devicetest.Disk, config func(NodeID) lsfs.Config) {
+	disks = new([3]*devicetest.Disk)
+	config = func(id NodeID) lsfs.Config {
+		return lsfs.Config{Devices: []string{"disk"}, OpenDevice: func(string) (device.Device, error) {
+			disks[id].Reopen()
+			return disks[id], nil
+		}}
+	}
+	for id := NodeID(1); id <= 2; id++ {
+		disks[id] = devicetest.New(uint64(id), 96<<20)
+		// Small segments: the works of a chunk do not fit one commit.
+		if err := lsfs.Format(t.Context(), lsfs.FormatConfig{Devices: []string{"disk"},
+			OpenDevice: config(id).OpenDevice, SegmentBytes: 1 << 20}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return disks, config
+}
+
 // TestCutWhileFilled (Y9): a replica loses power at every second write or flush of its resync,
 // with a part of what was not flushed. Where it says that it is consistent it is equal to
 // the owner; else the next resync makes it equal, whatever the cut has taken back. The
@@ -23,24 +44,7 @@ func TestCutWhileFilled(t *testing.T) {
 	t.Parallel()
 	const chunks = 6
 	b := newBench(t)
-	var disks [3]*devicetest.Disk
-	open := func(id NodeID) func(string) (device.Device, error) {
-		return func(string) (device.Device, error) {
-			disks[id].Reopen()
-			return disks[id], nil
-		}
-	}
-	config := func(id NodeID) lsfs.Config {
-		return lsfs.Config{Devices: []string{"disk"}, OpenDevice: open(id)}
-	}
-	for id := NodeID(1); id <= 2; id++ {
-		disks[id] = devicetest.New(uint64(id), 96<<20)
-		// Small segments: the works of a chunk do not fit one commit.
-		if err := lsfs.Format(t.Context(), lsfs.FormatConfig{Devices: []string{"disk"}, OpenDevice: open(id),
-			SegmentBytes: 1 << 20}); err != nil {
-			t.Fatal(err)
-		}
-	}
+	disks, config := twoDisks(t)
 	a, c := b.startWith(1, config(1)), b.startWith(2, config(2))
 	b.create(chunks<<20, 1)
 	b.inSync(1, 2)
@@ -51,7 +55,7 @@ func TestCutWhileFilled(t *testing.T) {
 	b.inSync(1)
 	// Writes that the replica made when it was the owner, and sent to no other node: in chunks 0
 	// and 1, which the present owner does not change, and in chunk 2.
-	tail(t, disks[2], open(2), b.key, []vol.BlockNo{10, 100, 200, 256 + 0, 256 + 130, 512 + 40})
+	tail(t, disks[2], config(2).OpenDevice, b.key, []vol.BlockNo{10, 100, 200, 256 + 0, 256 + 130, 512 + 40})
 	for i := range uint64(3) {
 		a.write(t, (i+2)<<20, pattern(50+i, 1<<20))
 	}
@@ -108,6 +112,55 @@ func TestCutWhileFilled(t *testing.T) {
 		t.Errorf("%d of %d cuts were in the middle", mixed, len(moments))
 	}
 	t.Logf("%d cuts, %d of them in the middle", len(moments), mixed)
+}
+
+// crowded is a pool that has no room for what a resync copies to one block, while full is set.
+type crowded struct {
+	Pool
+	block   vol.BlockNo
+	full    atomic.Bool
+	refused atomic.Int32
+}
+
+func (p *crowded) Append(op *lsfs.Op) {
+	if op.Kind == lsfs.OpCopy && op.Start == p.block && p.full.Load() {
+		p.refused.Add(1)
+		failWith(op, lsfs.ErrNoSpace)
+	}
+	p.Pool.Append(op)
+}
+
+// TestChunkWithoutRoom (Y9): a replica has a tail in a chunk that the owner has not touched. Its pool takes the end of
+// the owner's chunk, and not the middle. The version does not go down, so a later resync still finds the chunk.
+func TestChunkWithoutRoom(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	disks, config := twoDisks(t)
+	a, c := b.startWith(1, config(1)), b.startWith(2, config(2))
+	b.create(4<<20, 1)
+	b.inSync(1, 2)
+	a.write(t, 0, pattern(1, 1<<20))
+	b.stop(2, c)
+	b.inSync(1)
+	tail(t, disks[2], config(2).OpenDevice, b.key, []vol.BlockNo{10, 100})
+
+	pool := &crowded{block: 10}
+	pool.full.Store(true)
+	b.wrap = func(id NodeID, p Pool) Pool {
+		if id == 2 {
+			pool.Pool, p = p, pool
+		}
+		return p
+	}
+	b.startWith(2, config(2))
+	eventually(t, "a second attempt, after the first one has stored what it could", func() bool {
+		return pool.refused.Load() > 1
+	})
+	b.stop(1, a) // it forgets which chunks are left
+	pool.full.Store(false)
+	b.startWith(1, config(1))
+	b.inSync(1, 2)
+	b.equal()
 }
 
 // tail appends writes of 64 blocks to the copy of volume 1 on a disk, as a node does that

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/twinsan/twinsan/replication"
-	"github.com/twinsan/twinsan/vol"
 )
 
 // Scenarios in which one rule covers another, and scenarios of power loss in the middle of a
@@ -22,18 +21,12 @@ func (w *world) darkWhileFilled() {
 	w.unflushed = time.Minute
 	w.setSlow(1, 200*time.Millisecond)
 	heal()
-	last := vol.BlockNo(0)
-	w.soon("a chunk is in the log", func() bool {
+	w.soon("a chunk of several records is in the log", func() bool {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		if n := len(d.loose); n > 1 {
-			last = d.loose[n-1].start
-		}
-		return last != 0
+		n := len(d.loose)
+		return n > 1 && d.loose[n-1].start%256 != 0
 	})
-	if last%256 == 0 {
-		w.fail("%s: a chunk of several records", wrongScenario)
-	}
 	w.darkFor(1, func(int) int { return 1 })
 }
 
