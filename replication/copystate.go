@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/twinsan/twinsan/replication/link"
+	"github.com/twinsan/twinsan/vol"
 )
 
 // copyState is this node's copy of the volume, and what an owner sends to it.
@@ -24,8 +25,15 @@ type copyState struct {
 	ackTo   *link.Link // the link on which the owner's operations arrive
 	refused *link.Link // the link on which this replica refused the stream (C4)
 	blocked []*work    // received in order, waiting for contents or for a change of state
+	early   early      // the newest operation of the stream, if it came behind a gap
 	frozen  bool       // appending is suspended
 	partial bool       // being filled: it skips snapshots of the stream (Y7)
+}
+
+// early is an operation that came on a link while the replica expected a lower number (W3).
+type early struct {
+	on            *link.Link
+	seq, expected vol.Seq
 }
 
 type copyRef struct{ Copy }

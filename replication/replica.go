@@ -43,9 +43,6 @@ func (v *Volume) prepare(l *link.Link, h wire.Header, meta, data []byte) error {
 	if w.op.Kind == lsfs.OpSnapshot && v.copy.partial {
 		w.op.Snapshot = 0 // Y7: the content is not whole yet, so the snapshot only takes its number
 	}
-	if w.op.Kind == lsfs.OpEpoch {
-		v.g.Promise(epoch) // the operation itself makes the promise durable (W2)
-	}
 	v.next++
 	v.g.Prove() // the owner continues from here, so this copy lacks nothing (B4)
 	if w.missing > 0 {
@@ -69,6 +66,8 @@ func (v *Volume) expects(l *link.Link, h wire.Header) bool {
 	epoch, seq := vol.Epoch(h.Epoch), vol.Seq(h.Seq)
 	v.mu.Lock()
 	defer v.mu.Unlock()
+	before := v.copy.early
+	v.copy.early = early{}
 	if v.copy.replica.Load() == nil || v.gone != nil || v.g.Role() == Active || v.g.Role() == Activating ||
 		v.g.Role() == Candidate {
 		return false // M2: a candidate acknowledges nothing
@@ -85,7 +84,10 @@ func (v *Volume) expects(l *link.Link, h wire.Header) bool {
 		v.dropBlocked()
 	}
 	if seq > v.next {
-		l.Append(wire.Header{Type: wire.Gap, Volume: h.Volume, Epoch: h.Epoch, Seq: uint64(v.next)}, nil, nil)
+		v.copy.early = early{l, seq, v.next}
+		if before != (early{l, seq - 1, v.next}) { // once for a run: each answer makes the owner send all of it again
+			l.Append(wire.Header{Type: wire.Gap, Volume: h.Volume, Epoch: h.Epoch, Seq: uint64(v.next)}, nil, nil)
+		}
 	}
 	return seq == v.next // a lower one is repeated after a lost link
 }
@@ -134,7 +136,12 @@ func (c *copyState) reaches(start vol.BlockNo, count uint32) bool {
 
 func (v *Volume) appendReplica(w *work) {
 	v.open++
-	if w.op.Kind == lsfs.OpRollback {
+	switch w.op.Kind {
+	case lsfs.OpEpoch:
+		// The operation makes the promise durable (W2). Not earlier: operations that wait may be dropped, and those of
+		// the epoch before come again.
+		v.g.Promise(w.op.ID.Epoch)
+	case lsfs.OpRollback:
 		v.copy.frozen = true // until rolledBack
 	}
 	v.missed.note(&w.op)
