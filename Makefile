@@ -110,16 +110,17 @@ SEEDS  ?= 1000
 SEED   ?= 0
 LENGTH ?= 60s
 
-## sim: the cluster in virtual time, SEEDS of them from SEED; STORY=1 tells of one
+## sim: the cluster in virtual time, SEEDS of them from SEED; HARD=1 has more faults, STORY=1 tells of one
 sim:
-	tests/sim.sh $(if $(STORY),story,run) -sim.seeds $(SEEDS) -sim.seed $(SEED) -sim.length $(LENGTH)
+	tests/sim.sh $(if $(STORY),story,run) -sim.seeds $(SEEDS) -sim.seed $(SEED) -sim.length $(LENGTH) $(if $(HARD),-sim.hard)
 
 # Fresh seeds for each version of the protocol, and the same ones for everybody who tests it.
 SIM_SHORT_SEED = $(shell tree=$$(git rev-parse HEAD:replication 2>/dev/null | cut -c1-7); echo $$((0x$${tree:-0} + 1)))
 
-## sim-short: past failures and 2,000 seeds that follow from the code of replication
+## sim-short: past failures, and 2,000 seeds and 200 hard ones that follow from the code of replication
 sim-short:
 	tests/sim.sh run -sim.seeds 2000 -sim.seed $(SIM_SHORT_SEED)
+	tests/sim.sh run -sim.seeds 200 -sim.seed $(SIM_SHORT_SEED) -sim.hard -sim.past=
 
 ## sim-test: past failures, 2,000 fresh seeds or two minutes of them, 50 seeds twice, all partitions
 sim-test:

@@ -26,14 +26,32 @@ type batch struct {
 	count  int
 	length time.Duration
 	plain  bool
+	hard   bool
+}
+
+// flags returns the flags with which TestSeeds runs the batch.
+func (b batch) flags() []string {
+	flags := []string{fmt.Sprintf("-sim.seed=%d", b.first), fmt.Sprintf("-sim.seeds=%d", b.count),
+		fmt.Sprintf("-sim.length=%v", b.length)}
+	if b.plain {
+		flags = append(flags, "-sim.plain")
+	}
+	if b.hard {
+		flags = append(flags, "-sim.hard")
+	}
+	return flags
+}
+
+// failure describes a seed of the batch that has failed, with the command that repeats it.
+func (b batch) failure(r Result) string {
+	b.first, b.count = r.Seed, 1
+	return fmt.Sprintf("seed %d: %s\nto repeat it: tests/sim.sh story %s", r.Seed, r.Err, strings.Join(b.flags(), " "))
 }
 
 // child runs a batch in a process of its own and reports each result. When the process dies or
 // hangs, that is the result of its current seed.
 func child(b batch, mutant, only string, report func(Result)) {
-	args := []string{"-test.run=^TestSeeds$", "-test.timeout=0", "-sim.child",
-		fmt.Sprintf("-sim.seed=%d", b.first), fmt.Sprintf("-sim.seeds=%d", b.count),
-		fmt.Sprintf("-sim.length=%v", b.length)}
+	args := append([]string{"-test.run=^TestSeeds$", "-test.timeout=0", "-sim.child"}, b.flags()...)
 	if mutant != "" {
 		args = append(args, "-sim.mutant="+mutant)
 	}
@@ -41,12 +59,6 @@ func child(b batch, mutant, only string, report func(Result)) {
 		args = append(args, "-sim.only="+only)
 	}
 	args = append(args, fmt.Sprintf("-sim.twice=%d", *twiceFlag))
-	if b.plain {
-		args = append(args, "-sim.plain")
-	}
-	if *hardFlag {
-		args = append(args, "-sim.hard")
-	}
 	spawn(b.first, args, 10*time.Minute, report) // in the background a seed may have to wait for minutes
 }
 
@@ -115,12 +127,13 @@ func past(t *testing.T, file string) (list []batch) {
 			continue
 		}
 		seed, err := strconv.ParseUint(f[0], 10, 64)
-		text, births := strings.CutSuffix(f[1], "+")
+		text, hard := strings.CutSuffix(f[1], "!")
+		text, births := strings.CutSuffix(text, "+")
 		length, err2 := time.ParseDuration(text)
 		if err != nil || err2 != nil {
 			t.Fatalf("%s: %q", file, line)
 		}
-		list = append(list, batch{seed, 1, length, !births})
+		list = append(list, batch{seed, 1, length, !births, hard})
 	}
 	return list
 }
@@ -146,7 +159,7 @@ func TestCampaign(t *testing.T) {
 			if *limitFlag > 0 && time.Since(began) > *limitFlag {
 				return
 			}
-			work <- batch{first + uint64(i), min(size, *seedsFlag-i), *lengthFlag, *plainFlag}
+			work <- batch{first + uint64(i), min(size, *seedsFlag-i), *lengthFlag, *plainFlag, *hardFlag}
 		}
 	}()
 	var mu sync.Mutex
@@ -173,8 +186,7 @@ func TestCampaign(t *testing.T) {
 		if r.Err != "" {
 			failed++
 			fmt.Printf("FAILED seed %d: %s\n", r.Seed, r.Err)
-			t.Errorf("seed %d: %s\nto repeat it: tests/sim.sh story -sim.seed=%d -sim.seeds=1 -sim.length=%v "+
-				"-sim.plain=%v", r.Seed, r.Err, r.Seed, b.length, b.plain)
+			t.Error(b.failure(r))
 		}
 	}
 	var jobs sync.WaitGroup

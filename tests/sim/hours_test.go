@@ -22,7 +22,7 @@ type tally struct {
 	Failures                     []string // with the command that repeats each
 }
 
-func (t *tally) add(r Result, length time.Duration) {
+func (t *tally) add(r Result, b batch) {
 	t.Seeds++
 	t.Writes += r.Good
 	t.Reads += r.Reads
@@ -32,9 +32,7 @@ func (t *tally) add(r Result, length time.Duration) {
 		r.Err = "two runs differ"
 	}
 	if r.Err != "" {
-		t.Failures = append(t.Failures,
-			fmt.Sprintf("seed %d: %s\nto repeat it: make sim SEED=%d SEEDS=1 LENGTH=%v STORY=1", r.Seed, r.Err, r.Seed,
-				length))
+		t.Failures = append(t.Failures, b.failure(r))
 		t.say(t.Failures[len(t.Failures)-1])
 	}
 }
@@ -71,20 +69,25 @@ func (t *tally) save(file string) error {
 	return os.Rename(file+".new", file)
 }
 
-// round runs the next seeds, some in each of the processes.
+// round runs the next seeds, some in each of the processes. Hard ones get about half of the time.
 func (t *tally) round(jobs int, length time.Duration) {
-	const size = 200 // some seconds
+	const usual, hard = 200, 40 // some seconds
 	var mu sync.Mutex
 	var group sync.WaitGroup
 	for range jobs {
-		b := batch{t.Next, size, length, false}
-		t.Next += size
+		batches := []batch{
+			{first: t.Next, count: usual, length: length},
+			{first: t.Next + usual, count: hard, length: length, hard: true},
+		}
+		t.Next += usual + hard
 		group.Go(func() {
-			child(b, "", *onlyFlag, func(r Result) {
-				mu.Lock()
-				defer mu.Unlock()
-				t.add(r, length)
-			})
+			for _, b := range batches {
+				child(b, "", *onlyFlag, func(r Result) {
+					mu.Lock()
+					defer mu.Unlock()
+					t.add(r, b)
+				})
+			}
 		})
 	}
 	group.Wait()

@@ -9,6 +9,7 @@ import (
 	"runtime"
 	"runtime/debug"
 	"strings"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -39,11 +40,19 @@ func runSeed(t *testing.T, opt Options) (res Result, took time.Duration) {
 	return res, time.Since(began)
 }
 
+// seedRAM bounds the memory of a process of a campaign.
+const seedRAM = 8 << 30
+
 // TestSeeds runs seeds one after the other. make sim and make sim-test run many.
 func TestSeeds(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // a seed fits in RAM, and a collection would reorder goroutines
 	if err := setMutant(*mutantFlag); err != nil {
 		t.Fatal(err)
+	}
+	if *childFlag { // a seed that allocates without end fails with its stack, and leaves the machine alone
+		if err := syscall.Setrlimit(syscall.RLIMIT_DATA, &syscall.Rlimit{Cur: seedRAM, Max: seedRAM}); err != nil {
+			t.Fatal(err)
+		}
 	}
 	first := *seedFlag
 	if first == 0 {
@@ -81,8 +90,7 @@ func TestSeeds(t *testing.T) {
 			res.Hash, res.Virtual.Round(time.Second),
 			took.Round(time.Millisecond), res.Virtual.Seconds()/took.Seconds(), res.Good, res.Reads, res.Faults)
 		if res.Err != "" {
-			t.Errorf("seed %d: %s\nto repeat it: make sim SEED=%d SEEDS=1 LENGTH=%v STORY=1", res.Seed, res.Err,
-				res.Seed, *lengthFlag)
+			t.Error(batch{length: opt.Length, plain: opt.Plain, hard: opt.Hard}.failure(res))
 		}
 		if res.Unequal {
 			t.Errorf("seed %d: two runs differ", res.Seed)
