@@ -65,12 +65,12 @@ func (v *Volume) startActivation(at Instant) {
 	}
 	ctx, cancel := context.WithCancel(v.node.ctx)
 	v.owner.endActivation = cancel
-	epoch := v.g.Record().Epoch
+	epoch, size := v.g.Record().Epoch, v.g.Record().SizeBytes
 	v.g.Promise(epoch)
 	v.node.spawn(func() {
 		defer cancel()
 		a := activation{site: v.node.site(v.id), of: v, filling: &v.copy.filling, fallbacks: &v.copy.fallbacks,
-			register: &v.register, state: &v.state,
+			register: &v.register, state: &v.state, blocks: size / blockSize,
 			epoch: epoch, resync: func(to NodeID, l *link.Link) *resync { return newResync(v, to, l, epoch) }}
 		if err := a.run(ctx, at); err != nil && ctx.Err() == nil {
 			v.log.Error("cannot become owner", "epoch", epoch, "err", err)

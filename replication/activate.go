@@ -23,6 +23,7 @@ type activation struct {
 	register  *register
 	state     *orderedState
 	epoch     vol.Epoch
+	blocks    uint64                                // of the volume, in the record of the epoch
 	resync    func(to NodeID, l *link.Link) *resync // to make a replica equal
 }
 
@@ -31,6 +32,7 @@ type activated interface {
 	localCopy() Copy
 	event(f func(g *reign.Machine))
 	hush(f func(c Copy) error) error
+	grow(c Copy, blocks uint64) error
 	regrow(ctx context.Context, c Copy) error
 	// forget drops everything in flight, and operations of an earlier owner that are not in the store
 	// yet.
@@ -89,6 +91,11 @@ func (a *activation) readyOwn(ctx context.Context) (m lsfs.Meta, err error) {
 	a.filling.begin()
 	err = a.of.hush(func(c Copy) error {
 		if err := a.of.regrow(ctx, c); err != nil { // after a rollback that this node applied as a replica
+			return err
+		}
+		// The record may have come as the answer to a proposal, before the new size in it was applied. The old owner
+		// may have written to the new part, and only chunks of this copy are compared (Y1).
+		if err := a.of.grow(c, a.blocks); err != nil {
 			return err
 		}
 		m = c.Meta()

@@ -15,26 +15,6 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// twoDisks formats a disk in memory for nodes 1 and 2. config opens whichever disk the node has by then.
-func twoDisks(t *testing.T) (disks *[3]*devicetest.Disk, config func(NodeID) lsfs.Config) {
-	disks = new([3]*devicetest.Disk)
-	config = func(id NodeID) lsfs.Config {
-		return lsfs.Config{Devices: []string{"disk"}, OpenDevice: func(string) (device.Device, error) {
-			disks[id].Reopen()
-			return disks[id], nil
-		}}
-	}
-	for id := NodeID(1); id <= 2; id++ {
-		disks[id] = devicetest.New(uint64(id), 96<<20)
-		// Small segments: the works of a chunk do not fit one commit.
-		if err := lsfs.Format(t.Context(), lsfs.FormatConfig{Devices: []string{"disk"},
-			OpenDevice: config(id).OpenDevice, SegmentBytes: 1 << 20}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	return disks, config
-}
-
 // TestCutWhileFilled (Y9): a replica loses power at every second write or flush of its resync,
 // with a part of what was not flushed. Where it says that it is consistent it is equal to
 // the owner; else the next resync makes it equal, whatever the cut has taken back. The
@@ -44,8 +24,8 @@ func TestCutWhileFilled(t *testing.T) {
 	t.Parallel()
 	const chunks = 6
 	b := newBench(t)
-	disks, config := twoDisks(t)
-	a, c := b.startWith(1, config(1)), b.startWith(2, config(2))
+	disks, start, open := b.onDisks(2) // their segments are small: the works of a chunk do not fit one commit
+	a, c := start(1), start(2)
 	b.create(chunks<<20, 1)
 	b.inSync(1, 2)
 	for i := range uint64(chunks) {
@@ -55,7 +35,7 @@ func TestCutWhileFilled(t *testing.T) {
 	b.inSync(1)
 	// Writes that the replica made when it was the owner, and sent to no other node: in chunks 0
 	// and 1, which the present owner does not change, and in chunk 2.
-	tail(t, disks[2], config(2).OpenDevice, b.key, []vol.BlockNo{10, 100, 200, 256 + 0, 256 + 130, 512 + 40})
+	tail(t, disks[2], open(2), b.key, []vol.BlockNo{10, 100, 200, 256 + 0, 256 + 130, 512 + 40})
 	for i := range uint64(3) {
 		a.write(t, (i+2)<<20, pattern(50+i, 1<<20))
 	}
@@ -83,7 +63,7 @@ func TestCutWhileFilled(t *testing.T) {
 		left.SetPath("disk")
 		moments = append(moments, moment{how, left})
 	})
-	c = b.startWith(2, config(2))
+	c = start(2)
 	b.inSync(1, 2)
 	disks[2].Observe(nil)
 	if c.store.Stats().Relaxed == 0 {
@@ -96,7 +76,7 @@ func TestCutWhileFilled(t *testing.T) {
 	mixed := 0
 	for i, m := range moments {
 		disks[2] = m.disk
-		c := b.startWith(2, config(2))
+		c := start(2)
 		if c.store.Volume(1).Meta().Inconsistent {
 			mixed++
 		}
@@ -135,14 +115,14 @@ func (p *crowded) Append(op *lsfs.Op) {
 func TestChunkWithoutRoom(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
-	disks, config := twoDisks(t)
-	a, c := b.startWith(1, config(1)), b.startWith(2, config(2))
+	disks, start, open := b.onDisks(2)
+	a, c := start(1), start(2)
 	b.create(4<<20, 1)
 	b.inSync(1, 2)
 	a.write(t, 0, pattern(1, 1<<20))
 	b.stop(2, c)
 	b.inSync(1)
-	tail(t, disks[2], config(2).OpenDevice, b.key, []vol.BlockNo{10, 100})
+	tail(t, disks[2], open(2), b.key, []vol.BlockNo{10, 100})
 
 	pool := &crowded{block: 10}
 	pool.full.Store(true)
@@ -152,13 +132,13 @@ func TestChunkWithoutRoom(t *testing.T) {
 		}
 		return p
 	}
-	b.startWith(2, config(2))
+	start(2)
 	eventually(t, "a second attempt, after the first one has stored what it could", func() bool {
 		return pool.refused.Load() > 1
 	})
 	b.stop(1, a) // it forgets which chunks are left
 	pool.full.Store(false)
-	b.startWith(1, config(1))
+	start(1)
 	b.inSync(1, 2)
 	b.equal()
 }

@@ -65,6 +65,36 @@ func TestGrownHereAndNotThere(t *testing.T) {
 	}
 }
 
+// TestGrownBeforeTakeOver (M3, Y1): an owner dies with a write to the new part of a volume, and the other node takes
+// over before it has applied the new size. It still takes that write off the old owner's copy.
+func TestGrownBeforeTakeOver(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	_, start, _ := b.onDisks(2)
+	a, c := start(1), start(2)
+	b.create(4<<20, 1)
+	b.inSync(1, 2)
+	a.write(t, 0, pattern(1, blockSize))
+	applying := &c.Volume(1).copy.placing.mu
+	applying.Lock()
+	apply := sync.OnceFunc(applying.Unlock)
+	defer apply()
+	b.resize(8<<20, 1, 2)
+	eventually(t, "the owner has grown it", func() bool { return a.Volume(1).SizeBytes() == 8<<20 })
+	stands := a.store.Volume(1).Meta().Durable
+	a.Volume(1).Submit(&Request{Op: OpWrite, Off: 6 << 20, Len: blockSize, Data: pattern(2, blockSize),
+		Done: func(*Request) {}})
+	a.Kick()
+	eventually(t, "the owner has stored the write", func() bool { return a.store.Volume(1).Meta().Durable != stands })
+	b.stop(1, a)
+	b.inSync(2)
+	start(1)
+	b.inSync(1, 2)
+	apply()
+	eventually(t, "the new owner has grown it", func() bool { return c.Volume(1).SizeBytes() == 8<<20 })
+	b.equal()
+}
+
 // outgrow takes snapshot 77 of volume 1, which grows to 4 MiB then.
 func (b *bench) outgrow(a, c *testNode) {
 	b.t.Helper()
