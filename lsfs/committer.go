@@ -168,9 +168,6 @@ func (s *Store) runBatch(refuse bool) {
 			s.gaps.offer(op.Kind == OpWrite || op.Kind == OpCopy || op.Kind == OpUnmap)
 			op.err = s.stage(op, refuse)
 		}
-		if op.err != nil {
-			s.rewind(op)
-		}
 	}
 	s.known = nil
 	clear(b.known)
@@ -255,19 +252,6 @@ func (s *Store) warm() {
 			s.l1.PutUnread(uint64(f.bid), plain)
 			s.stats.warmBlocks.Add(1)
 		}
-	}
-}
-
-// rewind is called for a failed operation. It makes the number after the last staged operation the next one that
-// Append takes, so operations that are queued behind the failed one fail with ErrGap.
-func (s *Store) rewind(op *Op) {
-	if op.Kind == OpCopy || op.Kind == opTask {
-		return
-	}
-	if v := s.Volume(op.Volume); v != nil {
-		s.queue.mu.Lock()
-		v.expect = v.built + 1
-		s.queue.mu.Unlock()
 	}
 }
 

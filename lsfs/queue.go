@@ -54,20 +54,14 @@ func (s *Store) Append(op *Op) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if op.err == nil {
-		v := s.taker(op)
 		err := s.Failure()
 		switch {
 		case q.closed:
 			op.err = ErrClosed
 		case err != nil:
 			op.err = err
-		case v == nil:
+		case !s.takes(op):
 			op.err = fmt.Errorf("volume %d: %w", op.Volume, ErrNoVolume)
-		case op.Kind == OpCopy || v.bare:
-		case op.ID.Seq != v.expect:
-			op.err = fmt.Errorf("volume %d: seq %d, expected %d: %w", op.Volume, op.ID.Seq, v.expect, ErrGap)
-		default:
-			v.expect++
 		}
 	}
 	s.waiting.Add(int64(op.payloadBytes))

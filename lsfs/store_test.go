@@ -338,3 +338,20 @@ func TestAppendRefuses(t *testing.T) {
 	c.must(c.write(1, 2, 5, pattern(4)))
 	mustCheck(t, s)
 }
+
+// TestOrderBehindFailure: an operation fails, and the right one is queued behind it. The numbers go on after that one.
+func TestOrderBehindFailure(t *testing.T) {
+	s := newRig(t, 1, 32<<20).start()
+	defer mustClose(t, s)
+	mustCreate(t, s, 1, 100)
+	c := newClient(t, s)
+	early := c.write(1, 2, 0, pattern(1))
+	var failure error
+	early.Done = func(_ *Op, err error) { failure = err }
+	s.Append(early)
+	c.must(c.write(1, 1, 0, pattern(2)))
+	if !errors.Is(failure, ErrGap) {
+		t.Errorf("an operation before its turn: %v", failure)
+	}
+	c.must(c.write(1, 2, 0, pattern(3)))
+}

@@ -57,10 +57,7 @@ func metaOf(f *format.Meta) Meta {
 }
 
 // resumeNumbers makes the next sequence follow the durable one.
-func (v *Volume) resumeNumbers() {
-	v.built = v.meta.Durable.Seq
-	v.expect = v.built + 1
-}
+func (v *Volume) resumeNumbers() { v.built = v.meta.Durable.Seq }
 
 func (n *Snapshot) stored() format.Snapshot {
 	c := &n.content

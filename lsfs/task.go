@@ -167,12 +167,7 @@ func (s *Store) runTask(t *task) error {
 		return err
 	}
 	if t.kind == taskMeta {
-		s.queue.mu.Lock()
-		if v.built != meta.Durable.Seq {
-			v.built = meta.Durable.Seq
-			v.expect = v.built + 1
-		}
-		s.queue.mu.Unlock()
+		v.built = meta.Durable.Seq
 	}
 	return nil
 }

@@ -67,8 +67,7 @@ type Volume struct {
 
 	streams streams
 
-	expect vol.Seq // next sequence that Append takes; guarded by queue.mu
-	built  vol.Seq // last sequence in a commit; belongs to the committing role
+	built vol.Seq // last sequence in a commit; belongs to the committing role
 }
 
 // ID is the volume's id.

@@ -57,14 +57,12 @@ func (s *Store) DeleteVolume(ctx context.Context, id vol.ID) error {
 	return nil
 }
 
-// taker returns the volume or forged snapshot that an operation applies to, or nil if there is none that takes it.
-func (s *Store) taker(op *Op) *Volume {
+// takes returns true if there is a volume or forged snapshot that an operation applies to.
+func (s *Store) takes(op *Op) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	if v := s.holderOf(op.Volume); v != nil && v.takes(op.Kind) {
-		return v
-	}
-	return nil
+	v := s.holderOf(op.Volume)
+	return v != nil && v.takes(op.Kind)
 }
 
 // SetMeta replaces the whole meta, including Durable, EpochLog and State. It is durable on return, and takes its place

@@ -2,7 +2,6 @@ package sim
 
 import (
 	"context"
-	"fmt"
 	"math"
 	"slices"
 	"sync"
@@ -26,11 +25,11 @@ type store struct {
 	queue    []entry
 	flying   []entry // being flushed
 	busy     bool
-	flushing bool      // flushLater runs
-	dead     bool      // the process is gone
-	poisoned bool      // a flush failed
-	stopped  time.Time // when it did
-	expect   map[vol.ID]vol.Seq
+	flushing bool           // flushLater runs
+	dead     bool           // the process is gone
+	poisoned bool           // a flush failed
+	stopped  time.Time      // when it did
+	open     map[vol.ID]int // operations with a number that wait for a commit
 	onCommit func()
 }
 
@@ -48,7 +47,7 @@ func newStore(w *world, p *process, d *disk) *store {
 	}
 	d.texts = &w.texts
 	d.flushed(len(d.loose)) // a store flushes what it finds when it opens
-	return &store{w: w, p: p, disk: d, mu: &d.mu, expect: map[vol.ID]vol.Seq{}}
+	return &store{w: w, p: p, disk: d, mu: &d.mu, open: map[vol.ID]int{}}
 }
 
 func (s *store) OnCommit(f func()) { s.onCommit = f }
@@ -84,15 +83,7 @@ func (s *store) Append(op *lsfs.Op) {
 			}
 		}
 	default:
-		next, ok := s.expect[op.Volume]
-		if !ok {
-			next = v.meta.Durable.Seq + 1
-		}
-		if op.ID.Seq != next {
-			e.err = fmt.Errorf("volume %d: seq %d, expected %d: %w", op.Volume, op.ID.Seq, next, lsfs.ErrGap)
-		} else {
-			s.expect[op.Volume] = next + 1
-		}
+		s.open[op.Volume]++
 	}
 	s.queue = append(s.queue, e)
 }
@@ -177,10 +168,8 @@ func (s *store) commit(batches int) {
 				}
 				s.w.logf("node %d stored volume %d %v kind %d at %d for %d: %v", s.p.id, e.op.Volume, e.op.ID,
 					e.op.Kind, e.op.Start, e.op.Count, e.err)
-				if e.err != nil && e.op.Kind != lsfs.OpCopy {
-					if v := s.disk.volumes[e.op.Volume]; v != nil {
-						s.expect[e.op.Volume] = v.meta.Durable.Seq + 1
-					}
+				if e.op.Kind != lsfs.OpCopy {
+					s.open[e.op.Volume]--
 				}
 			}
 			if e.op != nil && e.err == nil {
@@ -371,7 +360,6 @@ func (s *store) DeleteCopy(ctx context.Context, id vol.ID) error {
 			d.set(v, no, nil)
 		}
 		delete(d.volumes, id)
-		delete(s.expect, id)
 		return nil
 	})
 }
@@ -545,9 +533,9 @@ func (c *localCopy) SetMeta(ctx context.Context, m lsfs.Meta) error {
 		if v == nil {
 			return lsfs.ErrNoVolume
 		}
-		if next, ok := c.s.expect[c.id]; ok && next != v.meta.Durable.Seq+1 {
-			c.s.w.fail("W2: node %d writes back how far its copy of volume %d reaches, and has operations up to %d "+
-				"under way", c.s.p.id, c.id, next-1)
+		if n := c.s.open[c.id]; n > 0 {
+			c.s.w.fail("W2: node %d writes back how far its copy of volume %d reaches, and has %d operations under way",
+				c.s.p.id, c.id, n)
 		}
 		if m.Promised < v.highest {
 			c.s.w.fail("I4: node %d volume %d: the promise went back from %d to %d", c.s.p.id, c.id, v.highest,
@@ -555,7 +543,6 @@ func (c *localCopy) SetMeta(ctx context.Context, m lsfs.Meta) error {
 		}
 		v.highest = m.Promised
 		v.meta = m
-		c.s.expect[c.id] = m.Durable.Seq + 1
 		return nil
 	})
 }
