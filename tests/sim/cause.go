@@ -46,7 +46,7 @@ func (w *world) ails(id replication.NodeID) bool {
 		return false
 	}
 	w.net.mu.Lock()
-	away := cut(&w.net.data) || time.Since(w.court.election) < unheard
+	away := cut(&w.net.data) || w.net.walled(id) || time.Since(w.court.election) < unheard
 	w.net.mu.Unlock()
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -27,6 +27,11 @@ func (n *network) swallows(from, to replication.NodeID) bool {
 	return slices.ContainsFunc(n.walls, func(x *wall) bool { return x.all && x.from == to && x.to == from })
 }
 
+// walled reports whether a firewall stands between a node and another one. Called with the network's mutex.
+func (n *network) walled(id replication.NodeID) bool {
+	return slices.ContainsFunc(n.walls, func(x *wall) bool { return x.from == id || x.to == id })
+}
+
 // raise puts a firewall up.
 func (n *network) raise(x *wall) {
 	n.mu.Lock()
@@ -72,7 +77,6 @@ func (w *world) faultWalls(raft bool, list ...*wall) (heal func(), after time.Du
 	var cuts []cutLink
 	for _, x := range list {
 		w.note("wall", uint64(x.from), uint64(x.to), b2u(x.all), b2u(x.quiet), b2u(raft))
-		w.touch(time.Now().Add(time.Hour), x.from, x.to)
 		if raft {
 			cuts = append(cuts, cutLink{x.from, x.to, true}, cutLink{witness, x.to, true})
 		}
@@ -88,20 +92,11 @@ func (w *world) faultWalls(raft bool, list ...*wall) (heal func(), after time.Du
 		control(-1)
 		for _, x := range list {
 			w.net.lower(x)
-			w.calmAgain(x.from, x.to)
+			w.touch(time.Now(), x.from, x.to)
 		}
 		w.note("walls-down", uint64(len(list)))
 		w.stir()
 	}, w.span(25 * time.Second)
-}
-
-// calmAgain ends a touch that had no end.
-func (w *world) calmAgain(nodes ...replication.NodeID) {
-	w.mu.Lock()
-	for _, id := range nodes {
-		w.touched[id] = time.Now()
-	}
-	w.mu.Unlock()
 }
 
 // anyWalls puts up one wall between two nodes, or one on each side.
