@@ -1,6 +1,7 @@
 package reign
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/twinsan/twinsan/vol"
@@ -63,5 +64,17 @@ func TestGiven(t *testing.T) {
 		if len(a) != 1 || a[0].Kind != Activate || a[0].At != tt.want || a[0].Given != (tt.want == 0) {
 			t.Errorf("%s: %+v, want activation after %d", name, a, tt.want)
 		}
+	}
+}
+
+// TestGivenToUnfit (M1): a node is recorded as owner, and its copy does not count: its disk was replaced during a move.
+// It gives the volume back and leaves the in-sync set, instead of striking the copies that do count.
+func TestGivenToUnfit(t *testing.T) {
+	g := standbyReign(20 * second)
+	g.Recorded(20*second, testRecord(3, 2, 1, 2, 3), false)
+	g.take()
+	g.Tick((21 * second).After(DefaultTiming.BootWait + DefaultTiming.Stall))
+	if p := proposals(g); len(p) != 1 || p[0].Owner != 1 || !slices.Equal(p[0].InSync, []NodeID{1, 3}) {
+		t.Errorf("proposed %+v", p)
 	}
 }

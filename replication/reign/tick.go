@@ -58,9 +58,20 @@ func (g *Machine) tickOwner(now Instant) {
 			keep = append(keep, n)
 		}
 	}
-	if len(keep) < len(g.rec.InSync) {
+	switch {
+	case len(keep) == len(g.rec.InSync):
+	case g.role == Activating && !g.fit:
+		g.resign(now)
+	default:
 		g.propose(now, Change{Owner: g.self, InSync: keep, Reason: "a replica is dropped: " + reason})
 	}
+}
+
+// resign gives the volume to another member of the in-sync set, and leaves the set. A node whose own copy does not
+// count must strike no other: that may be the last good one (M1). There is another member.
+func (g *Machine) resign(now Instant) {
+	others := slices.DeleteFunc(slices.Clone(g.rec.InSync), func(n NodeID) bool { return n == g.self })
+	g.propose(now, Change{Owner: others[0], InSync: others, Reason: "the new owner's copy does not count"})
 }
 
 // tickStandby takes over from an owner whose process has ended or is silent (M2).
