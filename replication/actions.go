@@ -45,13 +45,12 @@ func (v *Volume) perform(a reign.Action, after []func()) []func() {
 		}
 		after = append(after, v.retryHeld)
 	}
-	if l := v.copy.ackTo; l != nil && v.g.Role() == Standby && (a.Kind == reign.GiveAway ||
-		a.Kind == reign.ChangeRole) {
+	follows := a.Kind == reign.GiveAway || a.Kind == reign.Demote || a.Kind == reign.ChangeRole
+	if l := v.copy.ackTo; l != nil && v.g.Role() == Standby && follows {
 		// Operations that came while this node was no standby were not taken: ask the owner to send
 		// them again.
 		l.Append(wire.Header{Type: wire.Gap, Volume: uint64(v.id), Epoch: uint64(v.g.Promised()), Seq: uint64(v.next)},
-			nil,
-			nil)
+			nil, nil)
 		after = append(after, l.Send)
 	}
 	return after

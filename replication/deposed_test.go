@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"runtime"
 	"slices"
@@ -17,6 +18,8 @@ import (
 	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
 	"github.com/twinsan/twinsan/replication/link"
+	"github.com/twinsan/twinsan/replication/reign"
+	"github.com/twinsan/twinsan/replication/wire"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -440,5 +443,34 @@ func TestOwnerBeforeIsBack(t *testing.T) {
 	defer v.mu.Unlock()
 	if v.copy.ackTo != heir {
 		t.Errorf("the stream is expected from node %d, and node 3 has the promise", v.copy.ackTo.Peer)
+	}
+}
+
+// TestPromisedWhileLeaving (W2, M6): an owner that gives a volume away promises before it reads the record, and ignores
+// operations until then. Afterwards it asks for them, also if the record has changed more than once.
+func TestPromisedWhileLeaving(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	a, _ := b.pair(4 << 20)
+	a.write(t, 0, pattern(1, blockSize))
+	v, rec := a.Volume(1), b.record()
+	rec.Owner, rec.Epoch = 2, rec.Epoch+2
+	here, there := net.Pipe()
+	heir := link.New(2, here, a.now, 0)
+	v.mu.Lock()
+	v.leaving = true
+	v.mu.Unlock()
+	pos, err := v.promise(t.Context(), heir, rec.Epoch)
+	if err != nil {
+		t.Fatal(err)
+	}
+	go func() {
+		v.event(func(g *reign.Machine) { g.Recorded(a.now(), rec, true) })
+		heir.Fail(net.ErrClosed)
+	}()
+	got, _ := io.ReadAll(there)
+	want := wire.Header{Type: wire.Gap, Volume: 1, Epoch: uint64(rec.Epoch), Seq: uint64(pos.Durable.Seq + 1)}
+	if !bytes.HasSuffix(got, wire.AppendFrame(nil, want, nil, nil)) {
+		t.Errorf("the new owner is not asked for operation %d: it gets %x", want.Seq, got)
 	}
 }
