@@ -45,7 +45,11 @@ func (b batch) flags() []string {
 // failure describes a seed of the batch that has failed, with the command that repeats it.
 func (b batch) failure(r Result) string {
 	b.first, b.count = r.Seed, 1
-	return fmt.Sprintf("seed %d: %s\nto repeat it: tests/sim.sh story %s", r.Seed, r.Err, strings.Join(b.flags(), " "))
+	flags := b.flags()
+	if *onlyFlag != "" {
+		flags = append(flags, "-sim.only="+*onlyFlag)
+	}
+	return fmt.Sprintf("seed %d: %s\nto repeat it: tests/sim.sh story %s", r.Seed, r.Err, strings.Join(flags, " "))
 }
 
 // child runs a batch in a process of its own and reports each result. When the process dies or
