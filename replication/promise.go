@@ -160,7 +160,7 @@ func (v *Volume) thaw() {
 	v.node.pool.Kick()
 }
 
-// rolledBack lets the stream of a replica continue after a rollback, also after one that failed. Until then nothing is
+// rolledBack lets the stream of a replica continue when a rollback has succeeded or failed. Until then nothing is
 // appended, because the copy may be too small.
 func (v *Volume) rolledBack() {
 	c := v.localCopy()

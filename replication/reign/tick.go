@@ -70,7 +70,7 @@ func (g *Machine) tickOwner(now Instant) {
 // resign gives the volume to another member of the in-sync set, and leaves the set. A node whose own copy does not
 // count must strike no other: that may be the last good one (M1). There is another member.
 func (g *Machine) resign(now Instant) {
-	others := slices.DeleteFunc(slices.Clone(g.rec.InSync), func(n NodeID) bool { return n == g.self })
+	others := g.withoutOwner()
 	g.propose(now, Change{Owner: others[0], InSync: others, Reason: "the new owner's copy does not count"})
 }
 
@@ -100,6 +100,11 @@ func (g *Machine) tickStandby(now Instant) {
 	if dead {
 		reason = "the owner's process is gone"
 	}
-	isr := slices.DeleteFunc(slices.Clone(g.rec.InSync), func(n NodeID) bool { return n == g.rec.Owner })
+	isr := g.withoutOwner()
 	g.propose(now, Change{Owner: g.self, InSync: isr, Reason: "take-over: " + reason})
+}
+
+// withoutOwner returns the recorded in-sync set without the recorded owner.
+func (g *Machine) withoutOwner() []NodeID {
+	return slices.DeleteFunc(slices.Clone(g.rec.InSync), func(n NodeID) bool { return n == g.rec.Owner })
 }
