@@ -106,9 +106,7 @@ func TestGreetedTooEarly(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
 	_, start, _ := b.onDisks(2)
-	a, c := start(1), start(2)
-	b.create(4<<20, 1)
-	b.inSync(1, 2)
+	a, c := b.pairBy(start, 4<<20)
 	a.write(t, 0, pattern(1, 4096))
 	b.court.reach(1, false)
 	b.stop(2, c)
@@ -134,9 +132,7 @@ func TestLostWhileAllWereDown(t *testing.T) {
 	b := newBench(t)
 	b.timing.Stall, b.timing.BootWait = time.Hour, time.Hour
 	disks, start, open := b.onDisks(2)
-	a, c := start(1), start(2)
-	b.create(4<<20, 1)
-	b.inSync(1, 2)
+	a, c := b.pairBy(start, 4<<20)
 	a.write(t, 0, pattern(1, 4096))
 	b.court.reach(1, false) // node 2 is not missed
 	b.stop(2, c)
@@ -167,9 +163,7 @@ func TestRefusedByTheProcessBefore(t *testing.T) {
 		}
 	}
 	_, start, _ := b.onDisks(2)
-	a, c := start(1), start(2)
-	b.create(4<<20, 1)
-	b.inSync(1, 2)
+	a, c := b.pairBy(start, 4<<20)
 	a.write(t, 0, pattern(1, 4096))
 	late.armed.Store(true)
 	b.stop(1, a)
@@ -194,9 +188,7 @@ func TestOlderThanTheRecord(t *testing.T) {
 	b.timing = quick
 	b.timing.Keep = 20 * time.Millisecond
 	disks, start, _ := b.onDisks(2)
-	a, c := start(1), start(2)
-	b.create(size, 1)
-	b.inSync(1, 2)
+	a, c := b.pairBy(start, size)
 	a.write(t, 0, pattern(1, size/2))
 	image := disks[1].Crash(devicetest.CrashOptions{})
 	image.SetPath("disk")

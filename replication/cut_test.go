@@ -25,9 +25,7 @@ func TestCutWhileFilled(t *testing.T) {
 	const chunks = 6
 	b := newBench(t)
 	disks, start, open := b.onDisks(2) // their segments are small: the works of a chunk do not fit one commit
-	a, c := start(1), start(2)
-	b.create(chunks<<20, 1)
-	b.inSync(1, 2)
+	a, c := b.pairBy(start, chunks<<20)
 	for i := range uint64(chunks) {
 		a.write(t, i<<20, pattern(i, 1<<20))
 	}
@@ -116,9 +114,7 @@ func TestChunkWithoutRoom(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
 	disks, start, open := b.onDisks(2)
-	a, c := start(1), start(2)
-	b.create(4<<20, 1)
-	b.inSync(1, 2)
+	a, c := b.pairBy(start, 4<<20)
 	a.write(t, 0, pattern(1, 1<<20))
 	b.stop(2, c)
 	b.inSync(1)

@@ -128,9 +128,7 @@ func TestLevelledAfterTheOwner(t *testing.T) {
 	b := newBench(t)
 	g := b.gate(2).versions
 	disks, start, open := b.onDisks(2)
-	a, c := start(1), start(2)
-	b.create(4<<20, 1)
-	b.inSync(1, 2)
+	a, c := b.pairBy(start, 4<<20)
 	a.write(t, 0, pattern(1, 1<<20))
 	b.stopAll()
 	tail(t, disks[1], open(1), b.key, []vol.BlockNo{10})

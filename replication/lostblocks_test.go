@@ -180,9 +180,7 @@ func TestLostBlocksCarried(t *testing.T) {
 		n.CarryLost()
 		return n
 	}
-	a, c := start(1), start(2)
-	b.create(size, 1)
-	b.inSync(1, 2)
+	a, c := b.pairBy(start, size)
 	want := pattern(1, size)
 	a.write(t, 0, want)
 	b.stop(2, c)

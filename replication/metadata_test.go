@@ -22,9 +22,7 @@ func TestUnreadableMetadata(t *testing.T) {
 	start := func(id NodeID) *testNode {
 		return b.startWith(id, lsfs.Config{Devices: []string{"disk"}, ScrubInterval: -1, OpenDevice: open(id)})
 	}
-	a, c := start(1), start(2)
-	b.create(size, 1)
-	b.inSync(1, 2)
+	a, c := b.pairBy(start, size)
 	want := pattern(1, size)
 	a.write(t, 0, want)
 	if err := a.Volume(1).TakeSnapshot(t.Context(), 50); err != nil {
@@ -99,9 +97,7 @@ func TestMetadataGone(t *testing.T) {
 func diskPair(t *testing.T, size uint64) (b *bench, disks []*devicetest.Disk, start func(NodeID) *testNode, a, c *testNode) {
 	b = newBench(t)
 	disks, start, _ = b.onDisks(2)
-	a, c = start(1), start(2)
-	b.create(size, 1)
-	b.inSync(1, 2)
+	a, c = b.pairBy(start, size)
 	return b, disks, start, a, c
 }
 

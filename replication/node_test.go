@@ -390,14 +390,19 @@ func (f *faulty) Append(op *lsfs.Op) {
 	}
 	if bad := f.broken.Load(); bad != nil && (op.Kind == lsfs.OpUnmap || op.Kind == lsfs.OpCopy ||
 		op.Kind == lsfs.OpWrite) {
-		done, count := op.Done, op.Count
-		op.Count = 0 // the store refuses it
-		op.Done = func(op *lsfs.Op, _ error) {
-			op.Done, op.Count = done, count
-			done(op, bad)
-		}
+		failWith(op, bad)
 	}
 	f.Pool.Append(op)
+}
+
+// failWith makes the store refuse op, and its Done get err.
+func failWith(op *lsfs.Op, err error) {
+	done, kind, count := op.Done, op.Kind, op.Count
+	op.Kind, op.Count = lsfs.OpWrite, 0
+	op.Done = func(op *lsfs.Op, _ error) {
+		op.Done, op.Kind, op.Count = done, kind, count
+		done(op, err)
+	}
 }
 
 // stop ends a node as a dying process does: its listener is gone.
@@ -422,11 +427,17 @@ func (b *bench) stop(id NodeID, n *testNode) {
 	}
 }
 
-// pair starts two nodes with one volume, owned by the first and in sync on both.
-func (b *bench) pair(size uint64) (a, c *testNode) {
-	a, c = b.start(1), b.start(2)
+// pairBy starts two nodes with one volume, owned by the first and in sync on both.
+func (b *bench) pairBy(start func(NodeID) *testNode, size uint64) (a, c *testNode) {
+	a, c = start(1), start(2)
 	b.create(size, 1)
 	b.inSync(1, 2)
+	return a, c
+}
+
+// pair is pairBy on new pools. It also waits until the owner knows that both are in sync.
+func (b *bench) pair(size uint64) (a, c *testNode) {
+	a, c = b.pairBy(b.start, size)
 	eventually(b.t, "the owner knows it", func() bool {
 		v := a.Volume(1)
 		v.mu.Lock()

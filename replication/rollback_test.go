@@ -20,16 +20,6 @@ func (p failingRollbacks) Append(op *lsfs.Op) {
 	p.Pool.Append(op)
 }
 
-// failWith makes the store refuse op, and its Done get err.
-func failWith(op *lsfs.Op, err error) {
-	done, kind, count := op.Done, op.Kind, op.Count
-	op.Kind, op.Count = lsfs.OpWrite, 0
-	op.Done = func(op *lsfs.Op, _ error) {
-		op.Done, op.Kind, op.Count = done, kind, count
-		done(op, err)
-	}
-}
-
 // TestFailedRollback (C7): a replica appends nothing behind a rollback. That ends when the rollback fails, too: for a
 // reason of its own, or because an operation before it has failed (ErrGap). The replica is then filled.
 func TestFailedRollback(t *testing.T) {
