@@ -27,6 +27,7 @@ type batch struct {
 	length time.Duration
 	plain  bool
 	hard   bool
+	only   string // kinds of faults; empty: the seed chooses
 }
 
 // flags returns the flags with which TestSeeds runs the batch.
@@ -39,28 +40,24 @@ func (b batch) flags() []string {
 	if b.hard {
 		flags = append(flags, "-sim.hard")
 	}
+	if b.only != "" {
+		flags = append(flags, "-sim.only="+b.only)
+	}
 	return flags
 }
 
 // failure describes a seed of the batch that has failed, with the command that repeats it.
 func (b batch) failure(r Result) string {
 	b.first, b.count = r.Seed, 1
-	flags := b.flags()
-	if *onlyFlag != "" {
-		flags = append(flags, "-sim.only="+*onlyFlag)
-	}
-	return fmt.Sprintf("seed %d: %s\nto repeat it: tests/sim.sh story %s", r.Seed, r.Err, strings.Join(flags, " "))
+	return fmt.Sprintf("seed %d: %s\nto repeat it: tests/sim.sh story %s", r.Seed, r.Err, strings.Join(b.flags(), " "))
 }
 
 // child runs a batch in a process of its own and reports each result. When the process dies or
 // hangs, that is the result of its current seed.
-func child(b batch, mutant, only string, report func(Result)) {
+func child(b batch, mutant string, report func(Result)) {
 	args := append([]string{"-test.run=^TestSeeds$", "-test.timeout=0", "-sim.child"}, b.flags()...)
 	if mutant != "" {
 		args = append(args, "-sim.mutant="+mutant)
-	}
-	if only != "" {
-		args = append(args, "-sim.only="+only)
 	}
 	args = append(args, fmt.Sprintf("-sim.twice=%d", *twiceFlag))
 	spawn(b.first, args, 10*time.Minute, report) // in the background a seed may have to wait for minutes
@@ -137,7 +134,7 @@ func past(t *testing.T, file string) (list []batch) {
 		if err != nil || err2 != nil {
 			t.Fatalf("%s: %q", file, line)
 		}
-		list = append(list, batch{seed, 1, length, !births, hard})
+		list = append(list, batch{seed, 1, length, !births, hard, *onlyFlag})
 	}
 	return list
 }
@@ -163,7 +160,7 @@ func TestCampaign(t *testing.T) {
 			if *limitFlag > 0 && time.Since(began) > *limitFlag {
 				return
 			}
-			work <- batch{first + uint64(i), min(size, *seedsFlag-i), *lengthFlag, *plainFlag, *hardFlag}
+			work <- batch{first + uint64(i), min(size, *seedsFlag-i), *lengthFlag, *plainFlag, *hardFlag, *onlyFlag}
 		}
 	}()
 	var mu sync.Mutex
@@ -197,7 +194,7 @@ func TestCampaign(t *testing.T) {
 	for range *jobsFlag {
 		jobs.Go(func() {
 			for b := range work {
-				child(b, "", *onlyFlag, func(r Result) { report(r, b) })
+				child(b, "", func(r Result) { report(r, b) })
 			}
 		})
 	}

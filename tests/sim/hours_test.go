@@ -76,13 +76,13 @@ func (t *tally) round(jobs int, length time.Duration) {
 	var group sync.WaitGroup
 	for range jobs {
 		batches := []batch{
-			{first: t.Next, count: usual, length: length},
-			{first: t.Next + usual, count: hard, length: length, hard: true},
+			{first: t.Next, count: usual, length: length, only: *onlyFlag},
+			{first: t.Next + usual, count: hard, length: length, hard: true, only: *onlyFlag},
 		}
 		t.Next += usual + hard
 		group.Go(func() {
 			for _, b := range batches {
-				child(b, "", *onlyFlag, func(r Result) {
+				child(b, "", func(r Result) {
 					mu.Lock()
 					defer mu.Unlock()
 					t.add(r, b)

@@ -227,7 +227,7 @@ func (k killer) fails(rules string) (what string) {
 	if k.scenario != "" {
 		childScenario(k.scenario, rules, took)
 	} else {
-		child(batch{first: k.seed, count: 1, length: *lengthFlag, hard: *hardFlag}, rules, k.only, took)
+		child(batch{first: k.seed, count: 1, length: *lengthFlag, hard: *hardFlag, only: k.only}, rules, took)
 	}
 	what, _, _ = strings.Cut(what, "\n")
 	if rules != "" && (strings.Contains(what, wrongScenario) || strings.HasPrefix(what, "the process ended")) {

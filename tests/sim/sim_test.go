@@ -90,7 +90,7 @@ func TestSeeds(t *testing.T) {
 			res.Hash, res.Virtual.Round(time.Second),
 			took.Round(time.Millisecond), res.Virtual.Seconds()/took.Seconds(), res.Good, res.Reads, res.Faults)
 		if res.Err != "" {
-			t.Error(batch{length: opt.Length, plain: opt.Plain, hard: opt.Hard}.failure(res))
+			t.Error(batch{length: opt.Length, plain: opt.Plain, hard: opt.Hard, only: *onlyFlag}.failure(res))
 		}
 		if res.Unequal {
 			t.Errorf("seed %d: two runs differ", res.Seed)
