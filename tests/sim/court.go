@@ -2,7 +2,7 @@ package sim
 
 import (
 	"context"
-	"fmt"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -231,7 +231,7 @@ func (s seat) Propose(ctx context.Context, ch replication.Change) (replication.R
 	s.p.mayPropose(ch)
 	r := s.c.w.courtRandom
 	unknown := func(err error) (replication.Record, error) {
-		return replication.Record{}, fmt.Errorf("%w: %w", replication.ErrOutcomeUnknown, err)
+		return replication.Record{}, errors.Join(replication.ErrOutcomeUnknown, err)
 	}
 	s.c.mu.Lock()
 	lossy, catch := s.c.lossy, s.c.catch

@@ -215,11 +215,13 @@ func (w *world) keep() {
 		if w.wavers != nil {
 			mean, back = mean/4, 0.6
 		}
+		heals := w.healing
 		if w.isHealing() {
-			mean = 2 * time.Second
+			mean, heals = 2*time.Second, nil
 		}
 		select {
-		case <-time.After(min(r.exp(mean), 4*mean)): // at most a minute after the last fault nothing is pending
+		case <-time.After(min(r.exp(mean), 4*mean)):
+		case <-heals: // soon after the last fault nothing is pending
 		case <-w.stop:
 			return
 		}
