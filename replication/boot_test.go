@@ -3,9 +3,11 @@ package replication
 import (
 	"bytes"
 	"io"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -236,4 +238,54 @@ func TestPromisedNodeReconnects(t *testing.T) {
 	if to != found {
 		t.Error("operations are asked for on the broken link")
 	}
+}
+
+// unreset is a connection to a machine that loses its power: only Close ends it.
+type unreset struct {
+	net.Conn
+	closed chan struct{}
+	once   sync.Once
+}
+
+func (c *unreset) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if err != nil {
+		<-c.closed
+	}
+	return n, err
+}
+
+func (c *unreset) Write(b []byte) (int, error) {
+	c.Conn.Write(b)
+	return len(b), nil
+}
+
+func (c *unreset) Close() error {
+	c.once.Do(func() { close(c.closed) })
+	return c.Conn.Close()
+}
+
+// TestRestoredUnnoticed (B4): a replica's machine is put back to an older image and starts again, before the owner's
+// link to it has ended. The owner finds that out when the new process greets.
+func TestRestoredUnnoticed(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	b.timing.Drop, b.timing.Evict, b.timing.HeadStart = time.Hour, time.Hour, time.Hour
+	b.wire = func(_ NodeID, c net.Conn) net.Conn { return &unreset{Conn: c, closed: make(chan struct{})} }
+	dir := t.TempDir()
+	path, old := filepath.Join(dir, "b"), filepath.Join(dir, "old")
+	c := b.startOn(2, path, true)
+	a := b.start(1)
+	b.create(4<<20, 1)
+	b.inSync(1, 2)
+	a.write(t, 0, pattern(1, blockSize))
+	clone(t, path, old)
+	a.write(t, 0, pattern(2, blockSize))
+	epoch := b.record().Epoch
+	b.stop(2, c)
+	b.startOn(2, old, false)
+	eventually(t, "the owner has noticed it", func() bool { return strings.Contains(b.eventsOf(1), "replica-amnesia") })
+	eventually(t, "the replica is struck", func() bool { return b.record().Epoch > epoch })
+	b.inSync(1, 2)
+	b.equal()
 }

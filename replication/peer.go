@@ -304,12 +304,7 @@ func (n *Node) Accept(from NodeID, c net.Conn) {
 			}
 			greeted, l.Incarnation = true, Incarnation(g.Incarnation)
 			if p := (*n.peers.Load())[from]; p != nil {
-				p.greeted.Store(int64(n.now()))
-				p.met(l.Incarnation)
-				select {
-				case p.here <- struct{}{}:
-				default:
-				}
+				p.greets(n.now(), l.Incarnation)
 			}
 			for _, v := range *n.volumes.Load() {
 				v.event(func(g *reign.Machine) { g.Greeted(from) })

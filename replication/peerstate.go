@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"errors"
 	"math"
 	"net"
 	"sync/atomic"
@@ -55,6 +56,23 @@ func (p *peer) met(i Incarnation) {
 		if uint64(i) <= old || p.newest.CompareAndSwap(old, uint64(i)) {
 			return
 		}
+	}
+}
+
+// errRestarted ends a link to a process whose successor has greeted.
+var errRestarted = errors.New("the peer has started again")
+
+// greets handles the greeting of one of the peer's processes. A link to an earlier process ends: a machine that loses
+// its power resets no connection, and only a new link tells where its copies stand now (B4).
+func (p *peer) greets(now Instant, i Incarnation) {
+	p.greeted.Store(int64(now))
+	p.met(i)
+	if l := p.link.Load(); l != nil && l.Incarnation < i {
+		l.Fail(errRestarted)
+	}
+	select {
+	case p.here <- struct{}{}:
+	default:
 	}
 }
 

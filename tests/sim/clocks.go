@@ -44,10 +44,7 @@ func (w *world) leap() {
 		case <-w.stop:
 			return
 		}
-		id, by := replication.NodeID(1+r.n(w.nodes)), r.between(100*time.Millisecond, 10*time.Second)
-		if !w.amnesia.Load() { // only a live owner notices an image of the last 20 s (B4), and a leap holds it up
-			w.leapBy(id, by)
-		}
+		w.leapBy(replication.NodeID(1+r.n(w.nodes)), r.between(100*time.Millisecond, 10*time.Second))
 	}
 }
 
