@@ -2,7 +2,6 @@ package replication
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/twinsan/twinsan/replication/link"
 	"github.com/twinsan/twinsan/replication/reign"
@@ -71,10 +70,6 @@ func (v *Volume) startActivation(at Instant) {
 		a := activation{site: v.node.site(v.id), of: v, filling: &v.copy.filling, fallbacks: &v.copy.fallbacks,
 			register: &v.register, state: &v.state, blocks: size / blockSize,
 			epoch: epoch, resync: func(to NodeID, l *link.Link) *resync { return newResync(v, to, l, epoch) }}
-		if err := a.run(ctx, at); err != nil && ctx.Err() == nil {
-			v.log.Error("cannot become owner", "epoch", epoch, "err", err)
-			v.node.cfg.Event(levelError, "activation-failed",
-				fmt.Sprintf("volume %d: this node is recorded as owner and cannot serve: %v", v.id, err))
-		}
+		a.run(ctx, at)
 	})
 }

@@ -44,20 +44,49 @@ type activated interface {
 	inSyncOthers(epoch vol.Epoch) ([]NodeID, bool)
 	// turnTo notes which node the activation waits for next, and whether the one before did its part.
 	turnTo(epoch vol.Epoch, next NodeID, well bool)
+	// cedes returns true while this node's proposal of another owner is undecided.
+	cedes() bool
 	// openEpoch appends the EPOCH operation on all copies; the node serves when it is durable there.
 	openEpoch(ctx context.Context, epoch vol.Epoch, last vol.Seq)
 }
 
-// run makes every in-sync copy equal to this node's and opens the epoch on all of them. Only then does
-// this node serve, reads too (M3). Everything in its log counts as committed. So a write that was never
-// acknowledged is in every copy if it is in this log, else in none.
-func (a *activation) run(ctx context.Context, at Instant) error {
+// activateEvery is the pause after an attempt that failed.
+const activateEvery = 500 * time.Millisecond
+
+// run activates, not before at, and tries again until ctx ends. If this node's copy fails it meanwhile, another member
+// gets the volume (M3).
+func (a *activation) run(ctx context.Context, at Instant) {
 	// L2, checked again here, whatever was believed before (M7).
 	for a.now() < at {
 		if !pause(ctx, 20*time.Millisecond) {
-			return ctx.Err()
+			return
 		}
 	}
+	for told := false; ; told = true {
+		err := a.attempt(ctx)
+		if err == nil || ctx.Err() != nil {
+			return
+		}
+		if !told {
+			a.log.Error("cannot become owner", "epoch", a.epoch, "err", err)
+			a.tell(levelError, "activation-failed", "this node is recorded as owner and cannot serve: %v", err)
+		}
+		if !pause(ctx, activateEvery) {
+			return
+		}
+		now := a.now()
+		a.of.event(func(g *reign.Machine) {
+			if g.Record().Epoch == a.epoch {
+				g.Pass(now)
+			}
+		})
+	}
+}
+
+// attempt makes every in-sync copy equal to this node's and opens the epoch on all of them. Only then does
+// this node serve, reads too (M3). Everything in its log counts as committed. So a write that was never
+// acknowledged is in every copy if it is in this log, else in none.
+func (a *activation) attempt(ctx context.Context) error {
 	if a.of.localCopy() == nil {
 		return errors.New("no local copy")
 	}
@@ -78,6 +107,11 @@ func (a *activation) run(ctx context.Context, at Instant) error {
 	}
 	if a.fallbacks.kept.Load() {
 		a.fallbacks.drop()
+	}
+	for a.of.cedes() { // the other node would wait for no lease of ours (M6, M7)
+		if !pause(ctx, 20*time.Millisecond) {
+			return ctx.Err()
+		}
 	}
 	a.of.openEpoch(ctx, a.epoch, m.Durable.Seq)
 	return nil

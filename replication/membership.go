@@ -128,6 +128,14 @@ func (m *membership) inSyncOthers(epoch vol.Epoch) ([]NodeID, bool) {
 	return slices.DeleteFunc(slices.Clone(m.g.Record().InSync), func(n NodeID) bool { return n == m.self }), true
 }
 
+// cedes returns true while this node's proposal of another owner is undecided (M7).
+func (m *membership) cedes() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	c := m.g.Undecided()
+	return c != nil && c.Owner != m.self
+}
+
 // turnTo passes the activation's progress to the machine (Machine.Asks), if the activation of that
 // epoch is still running. next is this node while its own store is at work.
 func (m *membership) turnTo(epoch vol.Epoch, next NodeID, well bool) {

@@ -2,6 +2,7 @@ package reign
 
 import (
 	"slices"
+	"time"
 
 	"github.com/twinsan/twinsan/vol"
 )
@@ -56,6 +57,26 @@ func (g *Machine) Yield(now Instant, to NodeID) bool {
 	})
 	g.propose(now, Change{Owner: to, InSync: rest, Reason: "its log is longer"})
 	return true
+}
+
+// passEvery is the least time between two calls of Pass that propose. If no member can activate, the volume goes round
+// no faster.
+const passEvery = time.Minute
+
+// Pass proposes another member of the in-sync set as owner, because this node's activation fails (M3). It chooses a
+// member that grants its lease. The set stays: this copy lacks nothing, and may be needed.
+func (g *Machine) Pass(now Instant) bool {
+	if g.role != Activating || g.proposal.open || now < g.passAt {
+		return false
+	}
+	for _, n := range g.withoutOwner() {
+		if p := g.peer(n); now < p.grantUntil && !p.failed {
+			g.passAt = now.After(passEvery)
+			g.propose(now, Change{Owner: n, InSync: g.rec.InSync, Reason: "the new owner cannot serve"})
+			return true
+		}
+	}
+	return false
 }
 
 // Withdraw ends this node's part in the volume for good (M10). A proposal under way may still be

@@ -21,6 +21,7 @@ type Machine struct {
 	lastBeacon    Instant // newest beacon of the recorded owner
 	lastGrant     Instant // newest grant sent to any owner (L2)
 	activateAfter Instant // earliest activation (M3)
+	passAt        Instant // earliest Pass
 	evictFrom     Instant // no replica is struck before (B2)
 	ticked        Instant // newest tick
 	asked         NodeID  // node that an activation waits for; 0: for none

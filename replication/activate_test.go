@@ -1,0 +1,103 @@
+package replication
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/twinsan/twinsan/lsfs"
+)
+
+// stubbornCopy refuses to note anything down while refuses is set.
+type stubbornCopy struct {
+	Copy
+	refuses *atomic.Bool
+}
+
+func (c stubbornCopy) SetMeta(ctx context.Context, m lsfs.Meta) error {
+	if c.refuses.Load() {
+		return errors.New("not now")
+	}
+	return c.Copy.SetMeta(ctx, m)
+}
+
+// unableOnTwo starts a pair with some content. The activations of node 2 fail while the result is set.
+func (b *bench) unableOnTwo(t *testing.T, content []byte) (a, c *testNode, unable *atomic.Bool) {
+	unable = new(atomic.Bool)
+	b.wrap = func(id NodeID, p Pool) Pool {
+		if id != 2 {
+			return p
+		}
+		return wrappedPool{p, func(c Copy) Copy { return stubbornCopy{c, unable} }}
+	}
+	a, c = b.pair(4 << 20)
+	a.write(t, 0, content)
+	unable.Store(true)
+	return a, c, unable
+}
+
+func (b *bench) failsToActivate(id NodeID) {
+	b.t.Helper()
+	eventually(b.t, "the activation has failed", func() bool {
+		return strings.Contains(b.eventsOf(id), "activation-failed")
+	})
+}
+
+// TestUnableOwnerPasses (M3): a new owner that cannot activate gives the volume to the other member.
+func TestUnableOwnerPasses(t *testing.T) {
+	t.Parallel()
+	b, content := newBench(t), pattern(1, blockSize)
+	a, _, unable := b.unableOnTwo(t, content)
+	a.moveTo(t, 2)
+	b.failsToActivate(2)
+	eventually(t, "node 1 owns the volume again", func() bool { return b.record().Owner == 1 })
+	unable.Store(false)
+	eventually(t, "node 1 serves", a.Volume(1).Serving)
+	if !bytes.Equal(a.read(t, 0, blockSize), content) {
+		t.Error("the content has changed")
+	}
+	b.inSync(1, 2)
+}
+
+// TestUnableOwnerTriesAgain (M3): the only member serves as soon as it can, and tells of its failures once.
+func TestUnableOwnerTriesAgain(t *testing.T) {
+	t.Parallel()
+	b, content := newBench(t), pattern(1, blockSize)
+	a, c, unable := b.unableOnTwo(t, content)
+	b.stop(1, a)
+	c.Ended(1, a.cfg.Incarnation)
+	b.failsToActivate(2)
+	unable.Store(false)
+	eventually(t, "node 2 serves", c.Volume(1).Serving)
+	if !bytes.Equal(c.read(t, 0, blockSize), content) {
+		t.Error("the content has changed")
+	}
+	if events := b.eventsOf(2); strings.Count(events, "activation-failed") != 1 {
+		t.Errorf("events: %s", events)
+	}
+}
+
+// TestAbleAfterPassing (M6, M7): a new owner has proposed another one without an answer, and can activate then. It does
+// not serve: the other node would not wait for its lease.
+func TestAbleAfterPassing(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	a, c, unable := b.unableOnTwo(t, pattern(1, blockSize))
+	b.court.reach(2, false)
+	a.moveTo(t, 2)
+	eventually(t, "node 2 has proposed node 1", c.Volume(1).cedes)
+	unable.Store(false)
+	eventually(t, "node 1 has promised the epoch", func() bool {
+		return a.store.Volume(1).Meta().Promised == b.record().Epoch
+	})
+	time.Sleep(200 * time.Millisecond) // an epoch opens in milliseconds
+	if role := c.Volume(1).Status().Role; role != Activating {
+		t.Errorf("node 2 is %v", role)
+	}
+	b.court.reach(2, true)
+	eventually(t, "node 1 serves", a.Volume(1).Serving)
+}
