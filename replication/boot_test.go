@@ -128,29 +128,33 @@ func TestGreetedTooEarly(t *testing.T) {
 	}
 }
 
-// TestLostWhileAllWereDown (B2, B4): both nodes were down, and one comes back without its copy. The other
-// goes on at once: there is nothing to wait for.
+// TestLostWhileAllWereDown (B2, B4): both nodes were down, and one comes back without its copy: the owner or the
+// replica. The other goes on soon: there is nothing to wait for.
 func TestLostWhileAllWereDown(t *testing.T) {
-	b := newBench(t)
-	b.timing.Stall, b.timing.BootWait = time.Hour, time.Hour
-	disks, start, open := b.onDisks(2)
-	a, c := b.pairBy(start, 4<<20)
-	a.write(t, 0, pattern(1, 4096))
-	b.court.reach(1, false) // node 2 is not missed
-	b.stop(2, c)
-	b.stop(1, a)
-	b.court.reach(1, true)
-	disks[2] = devicetest.New(2, 96<<20)
-	if err := lsfs.Format(t.Context(), lsfs.FormatConfig{Devices: []string{"disk"}, OpenDevice: open(2),
-		SegmentBytes: 1 << 20}); err != nil {
-		t.Fatal(err)
-	}
-	start(2)
-	a = start(1)
-	a.write(t, 4096, pattern(2, 4096))
-	b.inSync(1, 2)
-	if !strings.Contains(b.eventsOf(2), "replica-lost") {
-		t.Error("nobody was told of the loss")
+	t.Parallel()
+	for lost := NodeID(1); lost <= 2; lost++ {
+		b := newBench(t)
+		b.timing.Stall, b.timing.BootWait = time.Hour, time.Hour
+		disks, start, open := b.onDisks(2)
+		a, _ := b.pairBy(start, 4<<20)
+		a.write(t, 0, pattern(1, 4096))
+		b.stopAll()
+		disks[lost] = devicetest.New(uint64(lost), 96<<20)
+		if err := lsfs.Format(t.Context(), lsfs.FormatConfig{Devices: []string{"disk"}, OpenDevice: open(lost),
+			SegmentBytes: 1 << 20}); err != nil {
+			t.Fatal(err)
+		}
+		b.timing.HeadStart = 0
+		start(lost)
+		other := start(3 - lost)
+		eventually(t, "the other node serves", func() bool { return other.Volume(1) != nil && other.Volume(1).Serving() })
+		if !bytes.Equal(other.read(t, 0, 4096), pattern(1, 4096)) {
+			t.Error("the write is gone")
+		}
+		b.inSync(1, 2)
+		if !strings.Contains(b.eventsOf(lost), "replica-lost") {
+			t.Errorf("nobody was told of the loss on node %d", lost)
+		}
 	}
 }
 

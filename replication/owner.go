@@ -184,6 +184,7 @@ func (v *Volume) retireLocked(list []*work) []*work {
 func (v *Volume) linkUp(p *peer, l *link.Link, at wire.Position, here bool) {
 	now := v.node.now()
 	v.event(func(g *reign.Machine) {
+		g.Lacks(p.id, !here || at.Inconsistent)
 		f := v.owner.follower(p.id)
 		if f == nil || g.Role() != Active && g.Role() != Activating {
 			return

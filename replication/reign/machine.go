@@ -41,6 +41,7 @@ type peerView struct {
 	dead       bool    // it is proved that its process has ended (L5)
 	refuses    bool    // it refuses connections, so its process may have ended (L5)
 	failed     bool    // it reported a failed store, or came back without operations that it had (B4)
+	lacks      bool    // when it answered our greeting it had no copy that counts (B2)
 	slow       bool    // its devices are slow (M1)
 }
 

@@ -75,6 +75,9 @@ func (g *Machine) Answered(now Instant, peer NodeID) {
 	p.seen, p.progress = now, now
 }
 
+// Lacks reports whether peer's answer to a greeting shows that it has no copy that counts (B2).
+func (g *Machine) Lacks(peer NodeID, lacks bool) { g.peer(peer).lacks = lacks }
+
 // Broken reports that peer's replica does not count any more: it lost operations (B4), or its store
 // failed.
 func (g *Machine) Broken(now Instant, peer NodeID) {

@@ -79,10 +79,10 @@ func (g *Machine) tickStandby(now Instant) {
 	if !g.fit || !g.rec.Has(g.self) {
 		return
 	}
-	if !g.heard && now < g.boot.After(g.timing.BootWait) {
+	owner := g.peer(g.rec.Owner)
+	if !g.heard && !owner.lacks && now < g.boot.After(g.timing.BootWait) {
 		return // B2: after a start the owner has time to come, too
 	}
-	owner := g.peer(g.rec.Owner)
 	wait := g.timing.Grace
 	if !owner.refuses { // an owner that refuses has struck us by now or has ended: no head start for it
 		wait += g.timing.HeadStart
