@@ -34,7 +34,7 @@ func (w *world) touch(until time.Time, nodes ...replication.NodeID) {
 // ails reports whether a node or its links have a fault, or had one a moment ago. Called with the
 // court's mutex.
 func (w *world) ails(id replication.NodeID) bool {
-	if p, _ := w.processAt(id); p == nil || p.isPaused() {
+	if p, _ := w.processAt(id); p == nil || p.isPaused() || w.replaced.Load() == uint32(id) {
 		return true
 	}
 	cut := func(l *links) bool {

@@ -22,6 +22,7 @@ type conditions struct {
 	wavers  *random       // volumes are rolled back often, to smaller snapshots too; nil: they are not
 	catchUp time.Duration // how much later a node hears of records after it was cut off or stood still
 
+	merciless bool          // faults go on while a replaced disk is filled (replaced.go)
 	unwatched bool          // the watcher of a process ends with it: no report of its end
 	lateWord  time.Duration // delay of such a report
 }

@@ -195,8 +195,7 @@ var kinds = []fault{
 		}
 		return nil, 0
 	}},
-	// The last two erase a disk's memory: only while everything else is well, since they cost one
-	// of two copies.
+	// The last two erase a disk's memory (replaced.go).
 	{"wipe", 1, func(w *world) (func(), time.Duration) { return w.faultDisk(false) }},
 	{"amnesia", 1, func(w *world) (func(), time.Duration) { return w.faultDisk(true) }},
 }
@@ -436,55 +435,6 @@ func (w *world) faultCut(list []cutLink) (func(), time.Duration) {
 		}
 		w.stir()
 	}, w.span(25 * time.Second)
-}
-
-// image is a copy of a node's disk.
-func (w *world) image(id replication.NodeID) *disk {
-	d := w.disks[id]
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.clone()
-}
-
-// faultDisk replaces a node's disk by an empty one, or by an older image of itself.
-func (w *world) faultDisk(old bool) (func(), time.Duration) {
-	if w.faulty.Load() > 0 || !w.healthy() {
-		return nil, 0
-	}
-	w.amnesia.Store(true)
-	id := replication.NodeID(1 + w.faultRandom.n(w.nodes))
-	image := w.image(id)
-	if old {
-		time.Sleep(w.faultRandom.between(time.Second, 20*time.Second))
-		if !w.healthy() {
-			w.amnesia.Store(false)
-			return nil, 0
-		}
-	} else {
-		image = newDisk()
-	}
-	before := w.court.all()
-	if p, _ := w.processAt(id); p != nil {
-		p.kill(w.faultRandom.chance(0.3))
-	}
-	w.note("disk-replaced", uint64(id), b2u(old))
-	w.mu.Lock()
-	w.disks[id] = image
-	w.mu.Unlock()
-	time.Sleep(w.span(10 * time.Second))
-	w.revive(id)
-	w.eventually(time.Now().Add(30*time.Second), func() bool { // it is struck (B4)
-		now := w.court.all()
-		for i := range before {
-			if now[i].Epoch == before[i].Epoch && copyOn(&now[i], id) >= 0 {
-				return false
-			}
-		}
-		return true
-	})
-	w.waitHealthy(2 * time.Minute)
-	w.amnesia.Store(false)
-	return nil, 0
 }
 
 // strike runs faults until their time is over.

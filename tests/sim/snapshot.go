@@ -228,7 +228,7 @@ func (w *world) keep() {
 		w.askPending()
 		ready := w.court.listed(true)
 		switch {
-		case w.isHealing() || w.amnesia.Load():
+		case w.isHealing() || w.amnesia.Load() && !w.merciless:
 		case w.births && w.born == nil && len(ready) > 0 && r.chance(0.5):
 			w.bear(ready[r.n(len(ready))])
 		case w.rollbacks && len(ready) > 0 && r.chance(back):

@@ -64,6 +64,7 @@ type world struct {
 	crowding crowding
 	struck   int                        // faults; of strike
 	amnesia  atomic.Bool                // a disk has lost its memory: copies are not checked
+	replaced atomic.Uint32              // the node of that disk; 0: none
 	restore  [birthsMax + 1]atomic.Bool // by volume: blocks of it are lost for good and have to be written again
 	faulty   atomic.Int32               // open faults
 	resyncs  atomic.Int32               // that were begun
