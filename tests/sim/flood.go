@@ -54,7 +54,7 @@ func (f *flood) run() {
 		case <-w.stop:
 			return
 		}
-		if v := 1 + f.r.n(w.volumes()); len(f.idle[v]) > 0 && w.grown(v) && f.r.chance(0.7) {
+		if v := 1 + f.r.n(w.volumes()); f.hasIdle(v) && w.grown(v) && f.r.chance(0.7) {
 			f.pour(v, []time.Duration{5 * time.Millisecond, 100 * time.Millisecond, time.Second,
 				5 * time.Second}[f.r.n(4)])
 		}
@@ -87,6 +87,12 @@ func (f *flood) pour(v int, span time.Duration) {
 		time.Sleep(f.r.exp(span / floodWrites))
 	}
 	f.w.note("poured", uint64(f.id), uint64(v))
+}
+
+func (f *flood) hasIdle(v int) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return len(f.idle[v]) > 0
 }
 
 // take returns a block without a running write, or nil.

@@ -42,6 +42,8 @@ type entry struct {
 }
 
 func newStore(w *world, p *process, d *disk) *store {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	for _, c := range d.contents {
 		c.pins = 0
 	}
