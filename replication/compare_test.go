@@ -3,8 +3,12 @@ package replication
 import (
 	"context"
 	"errors"
+	"reflect"
 	"testing"
 	"time"
+
+	"github.com/twinsan/twinsan/lsfs"
+	"github.com/twinsan/twinsan/vol"
 )
 
 // TestCheckGivenUp: a check whose caller gives up while a range is locked says so, and does not blame a
@@ -23,5 +27,36 @@ func TestCheckGivenUp(t *testing.T) {
 	defer cancel()
 	if _, err := v.Check(ctx, nil); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("%v", err)
+	}
+}
+
+// TestCheckBesideContent: copies have the same blocks, and differ in their ordered state and in their snapshots. A
+// check names the state, and each snapshot that is missing, has other content, or is too many.
+func TestCheckBesideContent(t *testing.T) {
+	t.Parallel()
+	const equal, missing, other, surplus vol.ID = 71, 72, 73, 74
+	b := newBench(t)
+	a, c := b.pair(4 << 20)
+	for _, id := range []vol.ID{equal, missing, other} {
+		a.write(t, 0, pattern(uint64(id), 4096))
+		if err := a.Volume(1).TakeSnapshot(t.Context(), id); err != nil {
+			t.Fatal(err)
+		}
+	}
+	a.write(t, 0, pattern(1, 4096))
+	ctx, pool := t.Context(), c.pool
+	point := pool.Snapshot(other).Point()
+	forge := func(id vol.ID) error {
+		return errors.Join(pool.ForgeSnapshot(ctx, id, 1, 1, 1024), pool.SealSnapshot(ctx, id, point))
+	}
+	if err := errors.Join(pool.DeleteSnapshot(ctx, missing), pool.DeleteSnapshot(ctx, other), forge(surplus),
+		c.store.Volume(1).UpdateMeta(ctx, func(m *lsfs.Meta) { m.State = make([]byte, 20) })); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "the snapshot is there again, with newer content", func() bool { return forge(other) == nil })
+	res, err := a.Volume(1).Check(ctx, nil)
+	want := []CheckReplica{{Node: 2, State: true, Snapshots: []vol.ID{missing, surplus, other}}}
+	if err != nil || !reflect.DeepEqual(res.Replicas, want) {
+		t.Errorf("%+v, %v", res.Replicas, err)
 	}
 }

@@ -102,7 +102,7 @@ func TestMove(t *testing.T) {
 	b.equal()
 }
 
-// TestMoveRefused: without a quorum the volume stays stopped until the outcome is
+// TestMoveWithoutQuorum: without a quorum the volume stays stopped until the outcome is
 // known (M7), and then goes where the record says.
 func TestMoveWithoutQuorum(t *testing.T) {
 	t.Parallel()
@@ -135,5 +135,31 @@ func TestMoveWithoutQuorum(t *testing.T) {
 	}
 	if got := c.read(t, 0, 4096); !bytes.Equal(got, data) {
 		t.Error("a held write is missing")
+	}
+}
+
+// TestMoveRefused (M6): the node that is to get the volume leaves the in-sync set before the move is decided. The owner
+// serves on, also the commands that it has held meanwhile.
+func TestMoveRefused(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	a, c := b.pair(1 << 20)
+	a.write(t, 0, pattern(1, 4096))
+	b.court.reach(1, false)
+	moved, written := make(chan error, 1), make(chan error, 1)
+	go func() { moved <- a.Volume(1).MoveTo(t.Context(), 2) }()
+	eventually(t, "the move is proposed", a.Volume(1).cedes)
+	data := pattern(2, 4096)
+	go func() { written <- a.do(&Request{Op: OpWrite, Len: 4096, Data: data}) }()
+	eventually(t, "a write is held", func() bool { return a.Volume(1).Status().Held == 1 })
+	if err := c.Volume(1).Leave(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	b.court.reach(1, true)
+	if err := <-moved; err == nil || b.record().Owner != 1 {
+		t.Errorf("the move ends with %v, and the record is %+v", err, b.record())
+	}
+	if err := <-written; err != nil || !bytes.Equal(a.read(t, 0, 4096), data) {
+		t.Errorf("the write that was held is missing: %v", err)
 	}
 }

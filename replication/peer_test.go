@@ -1,0 +1,103 @@
+package replication
+
+import (
+	"bytes"
+	"net"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/twinsan/twinsan/replication/wire"
+)
+
+// flip is a bit that is to be flipped on its way between two nodes, in the next bytes that have a block.
+type flip struct {
+	dialler NodeID
+	answer  bool // towards the dialler
+	fromEnd int  // bytes
+}
+
+type flipping struct {
+	net.Conn
+	dialler NodeID
+	next    *atomic.Pointer[flip]
+}
+
+func (c flipping) strike(b []byte, answer bool) {
+	f := c.next.Load()
+	if f != nil && f.dialler == c.dialler && f.answer == answer && len(b) > blockSize && c.next.CompareAndSwap(f, nil) {
+		b[len(b)-f.fromEnd] ^= 4
+	}
+}
+
+func (c flipping) Write(b []byte) (int, error) {
+	b = slices.Clone(b)
+	c.strike(b, false)
+	return c.Conn.Write(b)
+}
+
+func (c flipping) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	c.strike(b[:n], true)
+	return n, err
+}
+
+// TestBitFlipsBetweenNodes (CHECKED): TLS does not see a bit that flips in the RAM of a node. Such a bit reaches
+// neither a copy nor a host, in an operation of the stream, a forwarded write, or the answer to a forwarded read.
+// It costs the link, and no copy.
+func TestBitFlipsBetweenNodes(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	var next atomic.Pointer[flip]
+	b.wire = func(from NodeID, c net.Conn) net.Conn { return flipping{c, from, &next} }
+	a, c := b.pair(4 << 20)
+	epoch := b.record().Epoch
+	for _, fromEnd := range []int{1000, blockSize + 1} { // in the data, and in what describes it
+		for i, f := range []flip{{1, false, fromEnd}, {2, false, fromEnd}, {2, true, fromEnd}} {
+			data := pattern(uint64(fromEnd+i), blockSize)
+			next.Store(&f)
+			c.write(t, 0, data)
+			got := c.read(t, 0, blockSize)
+			if next.Load() != nil {
+				t.Fatalf("%+v: no bit was flipped", f)
+			}
+			if !bytes.Equal(got, data) || !bytes.Equal(a.read(t, 0, blockSize), data) {
+				t.Errorf("%+v: a host reads other data", f)
+			}
+			b.equal()
+		}
+	}
+	if r := b.record(); r.Epoch != epoch {
+		t.Errorf("a copy was struck: %+v", r)
+	}
+}
+
+// TestNoCommonVersion: a node whose program speaks none of our wire versions gets no link. The administrator is told
+// once, however often it is dialled.
+func TestNoCommonVersion(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	newer, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer newer.Close()
+	b.addrs[2] = newer.Addr().String()
+	a := b.start(1)
+	hello := wire.Greeting{MinVersion: wire.Version + 1, Version: wire.Version + 1, Node: 2, Incarnation: 1}
+	for range 3 {
+		c, err := newer.Accept()
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		frame := wire.AppendFrame(nil, wire.Header{Type: wire.HelloAck}, wire.AppendGreeting(nil, &hello), nil)
+		if _, err := c.Write(frame); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if events := b.eventsOf(1); strings.Count(events, "peer-version") != 1 || a.linkTo(2) != nil {
+		t.Errorf("events: %q, link: %v", events, a.linkTo(2) != nil)
+	}
+}
