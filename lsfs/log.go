@@ -171,9 +171,6 @@ func (l *logWriter) commit(buf []byte, when haste, records, recordBytes, payload
 		RecordSum: format.Checksum(buf[format.CommitHeaderSize : format.CommitHeaderSize+recordBytes]),
 	}
 	h.Put(buf)
-	if hasParity(buf[format.CommitHeaderSize:]) {
-		xorPage(buf[total-format.PageSize:], buf)
-	}
 	d, off := l.segs.Locate(format.MakeAddr(l.segment, l.offset))
 	start := time.Now()
 	durable := false

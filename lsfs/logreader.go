@@ -17,10 +17,6 @@ type logReader struct {
 	off, n  uint32   // the part of the segment that buf holds
 	ahead   uint32   // least number of bytes to read at a time; 0: readAhead
 	early   logAhead // segments that were read before they were needed
-
-	// A page that parity has made again. It is read in the place of the damaged one.
-	patch   []byte
-	patchAt format.Addr
 }
 
 const (
@@ -31,8 +27,7 @@ const (
 
 // bytes returns n bytes at an offset of a segment, valid until the next call.
 func (r *logReader) bytes(segment, off, n uint32) ([]byte, error) {
-	patched := r.patch != nil && r.patchAt.Segment() == segment
-	if whole := r.early.content(segment); whole != nil && !patched {
+	if whole := r.early.content(segment); whole != nil {
 		return whole[off : off+n], nil
 	}
 	if r.n == 0 || r.segment != segment || off < r.off || r.off+r.n < off+n {
@@ -52,9 +47,6 @@ func (r *logReader) bytes(segment, off, n uint32) ([]byte, error) {
 			return nil, fmt.Errorf("read the log: %w", err)
 		}
 		r.segment, r.off, r.n = segment, from, want
-		if at := r.patchAt.Offset(); patched && from <= at && at < from+want {
-			copy(r.buf[at-from:], r.patch)
-		}
 	}
 	return r.buf[off-r.off : off-r.off+n], nil
 }
@@ -87,30 +79,6 @@ func (r *logReader) header(segment, off uint32, c *format.Commit) (ok bool, err 
 		return false, err
 	}
 	return format.ParseCommit(b, c, r.disk.pool, segment, off, r.disk.segs.Bytes) == nil, nil
-}
-
-// heal makes the first page of a commit again from parity, where the log has lost a durable commit. It returns whether
-// the log can go on there.
-func (r *logReader) heal(segment, off uint32, seq uint64, previous [16]byte) bool {
-	d := r.disk
-	if r.patch == nil {
-		r.patch = make([]byte, format.PageSize)
-	}
-	at := format.MakeAddr(segment, off)
-	var c format.Commit
-	p := d.parityOf(segment)
-	defer p.close()
-	if !p.rebuildHeader(r.patch, off, &c) || c.Seq != seq || c.Previous != previous {
-		r.patchAt = 0
-		return false
-	}
-	r.patchAt, r.n = at, 0
-	_ = d.damages.report(corruptAt(d.segs, "commit", at, 0, 0,
-		fmt.Errorf("commit %d is damaged, and was made again from parity: %w",
-			seq, format.ErrInvalid)))
-	d.damages.stats.damage.rebuilt.Add(1)
-	d.changed.Store(true)
-	return true
 }
 
 // records reads and checks the records of a commit whose header was read. It returns header and records together, for

@@ -73,13 +73,6 @@ func (s *loader) replay(pos format.Position, progress uint64) (format.Position, 
 				return t.pos, err
 			}
 		}
-		if !ok && t.pos.Seq < s.pool.Durable {
-			if healed, err := t.heal(); err != nil {
-				return t.pos, err
-			} else if healed {
-				continue
-			}
-		}
 		if !ok {
 			if end, err := s.replayWindow(r, w, known); err != nil {
 				return t.pos, err
@@ -110,7 +103,6 @@ type trail struct {
 	pos    format.Position // behind the last commit that was found
 	start  format.Commit   // at the start of the next segment
 	starts bool            // there is one
-	healed uint64          // sequence of the last commit that heal was tried on
 }
 
 // look reads the header at the start of the next segment.
@@ -157,22 +149,6 @@ func (t *trail) next(c *format.Commit) (bool, error) {
 	}
 	ok, err := t.r.header(t.pos.Segment, t.pos.Offset, c)
 	return ok && c.Generation == t.pos.Generation && c.Seq == t.pos.Seq+1 && c.Previous == t.pos.Hash, err
-}
-
-// heal rebuilds the damaged commit after pos from parity, in both places where it may be. It tries each commit once.
-func (t *trail) heal() (bool, error) {
-	if t.healed == t.pos.Seq+1 {
-		return false, nil
-	}
-	t.healed = t.pos.Seq + 1
-	if t.pos.Segment != format.NoSegment && t.pos.Offset < t.segs.Bytes &&
-		t.r.heal(t.pos.Segment, t.pos.Offset, t.healed, t.pos.Hash) {
-		return true, nil
-	}
-	if !t.r.heal(t.pos.Next, 0, t.healed, t.pos.Hash) {
-		return false, nil
-	}
-	return true, t.look()
 }
 
 // window holds commits that were found whole and are not applied yet. The pages that they need are read for all of
