@@ -43,7 +43,7 @@ UNIT_PACKAGES    := $(PACKAGES)
 # Prompt packages with tests that the race detector leaves out (lab.Race).
 TWICE_PACKAGES   := ./backup ./server/iscsi
 
-.PHONY: help build demo test lint format vulnerabilities unit race fuzz sim sim-short sim-test sim-hours mutants beside e2e e2e-short e2e-upgrade conformance guest screenshots kills crash models rot bench bench-ha bench-space bench-open bench-budget bench-64t bench-snapshots bench-writes bench-backups bench-corpus soak package package-test manuals install gen clean FORCE
+.PHONY: help build demo test lint format vulnerabilities unit race fuzz sim sim-short sim-test sim-race sim-hours mutants beside e2e e2e-short e2e-upgrade conformance guest screenshots kills crash models rot bench bench-ha bench-space bench-open bench-budget bench-64t bench-snapshots bench-writes bench-backups bench-corpus soak package package-test manuals install gen clean FORCE
 
 ## build: the one binary, bin/twinsan
 build: bin/twinsan
@@ -127,6 +127,12 @@ sim-test:
 	tests/sim.sh partitions -sim.partitions
 	tests/sim.sh twice -sim.seeds 50 -sim.twice 1
 	tests/sim.sh run -sim.seeds 2000 -sim.limit 2m
+
+## sim-race: SEEDS from SEED on real threads, under the race detector; HARD=1 has more faults
+sim-race:
+	tests/install.sh race
+	CGO_ENABLED=1 GORACE='$(DETECTOR) $(GORACE)' $(GO) test -race -count 1 -timeout 0 ./tests/sim -run '^TestSeeds$$' \
+		-sim.seeds $(SEEDS) -sim.seed $(SEED) -sim.length $(LENGTH) $(if $(HARD),-sim.hard)
 
 ## sim-hours: fresh seeds in the background until it is stopped, or for LIMIT=8h; it goes on where it was
 sim-hours:

@@ -35,7 +35,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [sim-test, "sim HARD=1 SEEDS=5000", "models SEEDS=100", "fuzz FUZZTIME=1m", "kills KILLS=100", e2e-upgrade, vulnerabilities]
+        target: [sim-test, "sim HARD=1 SEEDS=5000", "sim-race SEEDS=500", "models SEEDS=100", "fuzz FUZZTIME=1m", "kills KILLS=100", e2e-upgrade, vulnerabilities]
     steps:
       - uses: actions/checkout@v4
         with:
