@@ -64,7 +64,7 @@ func (g *Machine) Yield(now Instant, to NodeID) bool {
 const passEvery = time.Minute
 
 // Pass proposes another member of the in-sync set as owner, because this node's activation fails (M3). It chooses a
-// member that grants its lease. The set stays: this copy lacks nothing, and may be needed.
+// member that grants its lease. The set stays: that member may fail too, and this copy may be needed.
 func (g *Machine) Pass(now Instant) bool {
 	if g.role != Activating || g.proposal.open || now < g.passAt {
 		return false
