@@ -118,7 +118,7 @@ func draw(opt Options) plan {
 			p.harden(newRandom(seed, 15))
 			p.doors = newRandom(seed, 19).chance(0.7)
 			p.lists = newRandom(seed, 21).chance(0.7)
-			p.merciless = newRandom(seed, 25).chance(0.7)
+			p.merciless = newRandom(seed, 30).chance(0.7)
 			// see "blackout" in harden
 			p.enabled["full"] = newRandom(seed, 23).chance(0.3) && opt.Only == nil && deterministic ||
 				slices.Contains(opt.Only, "full")
