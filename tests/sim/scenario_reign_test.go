@@ -426,6 +426,24 @@ func (w *world) emptiedBeforeGrow() {
 	w.mend(func() { w.revive(1) })
 }
 
+// emptiedBeforeMove: a planned move is decided late. Meanwhile the node that gets the volume has got an empty disk. The
+// volume has to come back to the good copy.
+func (w *world) emptiedBeforeMove() {
+	reg := w.clients[0].regs[1][0]
+	w.clients[0].pinned(1, reg, time.Minute)
+	end := w.catching(func(ch replication.Change) bool { return ch.Owner == 2 })
+	w.give(1, 1, 2)
+	w.procs[2].kill(false)
+	w.replaceDisk(2, newDisk())
+	w.revive(2)
+	time.Sleep(3 * time.Second)
+	end()
+	w.await("node 2 is the owner", func() bool { return w.court.record(1).Owner == 2 })
+	w.await("node 2 gives the volume back", func() bool { return w.court.record(1).Owner == 1 })
+	w.await("a read", func() bool { return w.clients[1].readAt(1, reg, time.Second) })
+	w.mend(func() {})
+}
+
 func (w *world) replaceDisk(id replication.NodeID, d *disk) {
 	w.amnesia.Store(true)
 	w.mu.Lock()

@@ -78,6 +78,7 @@ var scenarios = []scenario{
 	{name: "received, and not on disk", nodes: 3, play: (*world).receivedOnly},
 	{name: "an eviction that is decided late", nodes: 2, play: (*world).lateEviction},
 	{name: "a replica is taken in that was emptied meanwhile", nodes: 2, play: (*world).emptiedBeforeGrow},
+	{name: "a move to a node that was emptied meanwhile", nodes: 2, play: (*world).emptiedBeforeMove},
 	{name: "the stale node alone", nodes: 2, play: func(w *world) { w.aloneWith(false) }},
 	{name: "the node with a new disk alone", nodes: 2, play: func(w *world) { w.aloneWith(true) }},
 	{name: "amnesia, and then the owner dies", nodes: 2, play: (*world).amnesiaThenDeath},
