@@ -28,7 +28,8 @@ func (g *Machine) Tick(now Instant) {
 	}
 }
 
-// tickOwner strikes replicas from the in-sync set that have ended, are silent, stuck or slow (M1).
+// tickOwner strikes replicas from the in-sync set that have ended, are silent, stuck or slow (M1). A new owner whose
+// copy does not count resigns instead (M3).
 func (g *Machine) tickOwner(now Instant) {
 	waits := now < g.evictFrom // B2: give them time to come; a replica that has come and failed is struck at once
 	keep := make([]NodeID, 0, len(g.rec.InSync))

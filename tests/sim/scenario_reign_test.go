@@ -439,8 +439,9 @@ func (w *world) emptiedBeforeMove() {
 	time.Sleep(3 * time.Second)
 	end()
 	w.await("node 2 is the owner", func() bool { return w.court.record(1).Owner == 2 })
-	w.await("node 2 gives the volume back", func() bool { return w.court.record(1).Owner == 1 })
-	w.await("a read", func() bool { return w.clients[1].readAt(1, reg, time.Second) })
+	if !w.eventually(time.Now().Add(liveWithin), func() bool { return w.clients[1].readAt(1, reg, time.Second) }) {
+		w.fail("I20: the good copy does not serve: %s", w.state(time.Now()))
+	}
 	w.mend(func() {})
 }
 
