@@ -1,6 +1,7 @@
 package alert
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -32,7 +33,7 @@ func dial(ctx context.Context, network, address string, trust *tls.Config) (net.
 	secure := tls.Client(c, trust)
 	if err := secure.HandshakeContext(ctx); err != nil {
 		c.Close()
-		return nil, err
+		return nil, cmp.Or(ctx.Err(), err) // the end of ctx may have closed c before the handshake noticed it
 	}
 	return secure, nil
 }
