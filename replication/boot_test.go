@@ -151,6 +151,7 @@ func TestLostWhileAllWereDown(t *testing.T) {
 		if !bytes.Equal(other.read(t, 0, 4096), pattern(1, 4096)) {
 			t.Error("the write is gone")
 		}
+		other.write(t, 4096, pattern(2, 4096))
 		b.inSync(1, 2)
 		if !strings.Contains(b.eventsOf(lost), "replica-lost") {
 			t.Errorf("nobody was told of the loss on node %d", lost)
