@@ -18,6 +18,13 @@ func (w *world) image(id replication.NodeID) *disk {
 	return d.clone()
 }
 
+func (w *world) replaceDisk(id replication.NodeID, d *disk) {
+	w.amnesia.Store(true)
+	w.mu.Lock()
+	w.disks[id] = d
+	w.mu.Unlock()
+}
+
 // faultDisk replaces a node's disk: by an older image if old is true, else by an empty one.
 func (w *world) faultDisk(old bool) (func(), time.Duration) {
 	well := func() bool { return w.faulty.Load() == 0 && w.healthy() }
@@ -47,9 +54,7 @@ func (w *world) faultDisk(old bool) (func(), time.Duration) {
 	}
 	w.note("disk-replaced", uint64(id), b2u(old))
 	had, noticed := w.image(id), w.recordNotices(image)
-	w.mu.Lock()
-	w.disks[id] = image
-	w.mu.Unlock()
+	w.replaceDisk(id, image)
 	w.replaced.Store(uint32(id))
 	down := w.span(10 * time.Second)
 	comeBack := func() {

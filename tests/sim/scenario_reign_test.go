@@ -445,13 +445,6 @@ func (w *world) emptiedBeforeMove() {
 	w.mend(func() {})
 }
 
-func (w *world) replaceDisk(id replication.NodeID, d *disk) {
-	w.amnesia.Store(true)
-	w.mu.Lock()
-	w.disks[id] = d
-	w.mu.Unlock()
-}
-
 // aloneWith: both nodes die, and only node 2 comes back, which is not in sync, or whose
 // disk is new.
 func (w *world) aloneWith(emptied bool) {
