@@ -13,7 +13,32 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-var coldDir = flag.String("cold.dir", "/usr", "files whose blocks BenchmarkCold packs")
+var filesDir = flag.String("files", "/usr", "directory with files for BenchmarkCold and BenchmarkNoise")
+
+// fileBlocks yields the blocks of one in sixteen of the files below -files, in their order, without zeros and
+// duplicates. A block is valid until the next one.
+func fileBlocks(yield func([]byte) bool) {
+	r, seen, files := NewReducer(Key{1}), map[Fingerprint]bool{}, 0
+	_ = filepath.WalkDir(*filesDir, func(path string, d fs.DirEntry, err error) error { // it returns no error
+		if err != nil || !d.Type().IsRegular() {
+			return nil
+		}
+		if files++; files%16 != 0 {
+			return nil
+		}
+		data, _ := os.ReadFile(path) // an unreadable file is left out
+		for block := make([]byte, BlockSize); len(data) > 0; clear(block) {
+			data = data[copy(block, data):]
+			if fp := r.Fingerprint(block); !IsZero(block) && !seen[fp] {
+				seen[fp] = true
+				if !yield(block) {
+					return fs.SkipAll
+				}
+			}
+		}
+		return nil
+	})
+}
 
 // processor is the processor time of this thread.
 func processor() time.Duration {
@@ -27,7 +52,7 @@ func processor() time.Duration {
 // remaining part of their length, and the processor time of a block: to make it, to read it at
 // random, and in a scan.
 //
-//	go test ./dedup -run '^$' -bench Cold -benchtime 1x -cold.dir /usr
+//	go test ./dedup -run '^$' -bench Cold -benchtime 1x -files /usr
 func BenchmarkCold(b *testing.B) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -36,49 +61,31 @@ func BenchmarkCold(b *testing.B) {
 	var s2ed, alone int
 	r, p := NewReducer(Key{1}), NewPacker()
 	var making, reading time.Duration
-	seen := map[Fingerprint]bool{}
-	files := 0
-	err := filepath.WalkDir(*coldDir, func(path string, d fs.DirEntry, err error) error {
-		if err != nil || !d.Type().IsRegular() || len(plain) >= most*BlockSize {
-			return nil
+	for block := range fileBlocks {
+		if len(plain) >= most*BlockSize {
+			break
 		}
-		if files++; files%16 != 0 { // from all over
-			return nil
+		enc, stored := r.Encode(make([]byte, 0, EncodeRoom), block, true)
+		if enc != S2 {
+			continue
 		}
-		data, err := os.ReadFile(path)
-		if err != nil {
-			return nil
+		plain = append(plain, block...)
+		s2ed += len(stored)
+		began := processor()
+		enc, out := p.Alone(make([]byte, 0, AloneRoom), enc, stored, block)
+		if enc != S2 && p.Survives(enc, out, block) != nil {
+			b.Fatal("undecodable")
 		}
-		for block := make([]byte, BlockSize); len(data) > 0; clear(block) {
-			data = data[copy(block, data):]
-			fp := r.Fingerprint(block)
-			if IsZero(block) || seen[fp] {
-				continue
-			}
-			seen[fp] = true
-			enc, stored := r.Encode(make([]byte, 0, EncodeRoom), block, true)
-			if enc != S2 {
-				continue
-			}
-			plain = append(plain, block...)
-			s2ed += len(stored)
-			began := processor()
-			enc, out := p.Alone(make([]byte, 0, AloneRoom), enc, stored, block)
-			if enc != S2 && p.Survives(enc, out, block) != nil {
-				b.Fatal("undecodable")
-			}
-			making += processor() - began
-			began = processor()
-			if Decode(block, enc, out) != nil {
-				b.Fatal("undecodable")
-			}
-			reading += processor() - began
-			alone += len(out)
+		making += processor() - began
+		began = processor()
+		if Decode(block, enc, out) != nil {
+			b.Fatal("undecodable")
 		}
-		return nil
-	})
-	if err != nil || len(plain) == 0 {
-		b.Skip("no files that can be compressed", err)
+		reading += processor() - began
+		alone += len(out)
+	}
+	if len(plain) == 0 {
+		b.Skip("no files that can be compressed")
 	}
 	blocks := len(plain) / BlockSize
 	us := func(d time.Duration, n int) float64 { return float64(d.Nanoseconds()) / 1000 / float64(n) }

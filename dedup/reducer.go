@@ -122,9 +122,9 @@ func (r *Reducer) Fingerprints(fps *[GroupBlocks]Fingerprint, data []byte) {
 }
 
 // Encode appends the stored bytes of block (BlockSize bytes) to dst and returns the encoding and
-// the longer slice. With compress it tries s2 and keeps the result when it saves an eighth of the
-// block or more; otherwise it appends the block as it is. The caller finds zero blocks (IsZero):
-// Encode never returns Zero.
+// the longer slice. With compress it tries s2, unless the block looks like random bytes, and keeps
+// the result when it saves an eighth of the block or more; otherwise it appends the block as it is.
+// The caller finds zero blocks (IsZero): Encode never returns Zero.
 //
 // dst is never moved, so that slices of it stay valid: it must have EncodeRoom bytes of free
 // capacity, or Encode panics. The bytes between the returned length and that room are overwritten
@@ -137,7 +137,7 @@ func (r *Reducer) Encode(dst, block []byte, compress bool) (Encoding, []byte) {
 	if len(block) != BlockSize {
 		panic("dedup: Encode of a block that is not 4096 bytes")
 	}
-	if compress {
+	if compress && !noise((*[BlockSize]byte)(block)) {
 		out := s2.Encode(dst[n:n+EncodeRoom:n+EncodeRoom], block)
 		if len(out) <= compressedMax {
 			return S2, dst[:n+len(out)]

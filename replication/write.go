@@ -229,7 +229,6 @@ func (n *Node) reduce(w *work, start vol.BlockNo, data []byte, dup, compress boo
 	d := n.reducers.get()
 	defer n.reducers.put(d)
 	w.op.Kind, w.op.Start, w.op.Count = lsfs.OpWrite, start, uint32(len(data)/dedup.BlockSize)
-	var trial dedup.Trial
 	for len(data) > 0 {
 		group := data[:min(len(data), dedup.GroupBlocks*dedup.BlockSize)]
 		data = data[len(group):]
@@ -250,11 +249,7 @@ func (n *Node) reduce(w *work, start vol.BlockNo, data []byte, dup, compress boo
 					b.Encoding = dedup.Raw // by reference: the entry of the block identity has the real encoding
 				} else {
 					from := len(w.buf)
-					try := compress && trial.Due()
-					b.Encoding, w.buf = d.Encode(w.buf, block, try)
-					if try {
-						trial.Tried(b.Encoding)
-					}
+					b.Encoding, w.buf = d.Encode(w.buf, block, compress)
 					b.Data = w.buf[from:len(w.buf):len(w.buf)]
 					b.Sum = dedup.Sum(b.Data)
 				}

@@ -175,14 +175,10 @@ func (v *bareVolume) Submit(r *scsi.Request) {
 
 // reduce does a node's work on data that does not compress, and drops the results.
 func (r *bareReducer) reduce(data []byte) {
-	var trial dedup.Trial
 	for group := range slices.Chunk(data, dedup.GroupBlocks*dedup.BlockSize) {
 		r.Fingerprints(&r.fingerprints, group)
 		for block := range slices.Chunk(group, dedup.BlockSize) {
-			if trial.Due() {
-				encoding, _ := r.Encode(r.encoded[:0], block, true)
-				trial.Tried(encoding)
-			}
+			r.Encode(r.encoded[:0], block, true)
 			_ = dedup.Sum(block)
 		}
 	}
