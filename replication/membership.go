@@ -128,12 +128,11 @@ func (m *membership) inSyncOthers(epoch vol.Epoch) ([]NodeID, bool) {
 	return slices.DeleteFunc(slices.Clone(m.g.Record().InSync), func(n NodeID) bool { return n == m.self }), true
 }
 
-// cedes returns true while this node's proposal of another owner is undecided (M7).
+// cedes is Machine.Cedes.
 func (m *membership) cedes() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	c := m.g.Undecided()
-	return c != nil && c.Owner != m.self
+	return m.g.Cedes()
 }
 
 // turnTo passes the activation's progress to the machine (Machine.Asks), if the activation of that

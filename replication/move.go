@@ -99,7 +99,7 @@ func (v *Volume) quiet(ctx context.Context) error {
 // stay lets this node serve again after a move that was not proposed.
 func (v *Volume) stay() {
 	v.event(func(g *reign.Machine) {
-		if c := g.Undecided(); g.Role() == Active && (c == nil || c.Owner == v.node.self) {
+		if g.Role() == Active && !g.Cedes() {
 			v.leaving = false
 		}
 	})

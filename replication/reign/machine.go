@@ -155,6 +155,9 @@ func (g *Machine) Undecided() *Change {
 	return &g.proposal.change
 }
 
+// Cedes returns true while this node's proposal of another owner is undecided (M7).
+func (g *Machine) Cedes() bool { return g.proposal.open && g.proposal.change.Owner != g.self }
+
 // Forgot returns true if this node's copy, whose newest operation is end, lacks operations that it once
 // had (B4).
 func (g *Machine) Forgot(rec *Record, end vol.OpID) bool {

@@ -22,7 +22,7 @@ func (g *Machine) Recorded(now Instant, rec Record, fit bool) {
 	g.Asks(now, 0, false) // the activation starts over or is no longer needed
 	mine := g.proposal.open && rec.Owner == g.proposal.change.Owner && rec.Epoch == g.proposal.change.Expect+1
 	ours := mine && rec.Owner == g.self
-	ceding := g.proposal.open && g.proposal.change.Owner != g.self
+	ceding := g.Cedes()
 	if g.proposal.open && rec.Epoch > g.proposal.change.Expect {
 		g.proposal.open = false
 	}
