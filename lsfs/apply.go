@@ -30,8 +30,6 @@ func (s *state) apply(r format.Record, held bool, from uint64, cut func(done uin
 		return s.applyShed(r)
 	case format.RecordGone:
 		return s.applyGone(r)
-	case format.RecordPages, format.RecordDirs, format.RecordRoot:
-		return nil
 	}
 	if !held {
 		if err := s.require(r); err != nil {

@@ -260,9 +260,7 @@ func (s *loader) replayCommit(c *format.Commit, progress uint64) error {
 			return err
 		}
 		s.ckpt.backlog.count(r)
-		if r.Kind < format.RecordPages {
-			s.ckpt.changed.Store(true)
-		}
+		s.ckpt.changed.Store(true)
 		rest = more
 	}
 	if len(rest) != 0 {
