@@ -746,6 +746,12 @@ func TestSalvageTight(t *testing.T) {
 		r.models[0] = append(r.models[0], func(uint64) []byte { return noise(i + 1<<21) })
 	}
 	r.models[1], r.models[2] = r.models[0][:1], r.models[0][:1]
+	// Either of the last two roots may be the hint. With one from amid the writes, dead blocks displace live ones.
+	for range 2 {
+		if err := s.checkpoint(); err != nil {
+			t.Fatal(err)
+		}
+	}
 	r.held, r.ids = censusOf(t, s), s.Devices()
 	mustClose(t, s)
 	for i, lost := range r.ids {
