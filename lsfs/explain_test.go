@@ -202,14 +202,14 @@ func TestExplain(t *testing.T) {
 			}
 		})
 		for i := range 60 {
-			id := pickOf(g, g.vols)
+			id := pickOf(g.rng, g.vols)
 			op, do := g.op(c, id)
 			c.must(op)
 			do()
 			g.vols[id].seq++
 			switch {
 			case i%9 == 0 && len(g.snaps) > 3:
-				sid := pickOf(g, g.snaps)
+				sid := pickOf(g.rng, g.snaps)
 				if err := s.DeleteSnapshot(ctx, sid); err != nil {
 					t.Fatal(err)
 				}
@@ -221,7 +221,7 @@ func TestExplain(t *testing.T) {
 					t.Fatal(err)
 				}
 			case i == 30 && len(g.snaps) > 0:
-				sid := pickOf(g, g.snaps)
+				sid := pickOf(g.rng, g.snaps)
 				g.last++
 				if _, err := s.CreateVolumeFrom(ctx, g.last, g.snaps[sid].size, [16]byte{9}, sid); err != nil {
 					t.Fatal(err)
@@ -264,7 +264,7 @@ func TestExplain(t *testing.T) {
 		}
 
 		for len(g.vols) > 0 {
-			id := pickOf(g, g.vols)
+			id := pickOf(g.rng, g.vols)
 			e := mustExplain(t, s)
 			share := e.List[slices.IndexFunc(e.List, func(x VolumeShare) bool { return x.ID == id })]
 			before, pages := s.Stats(), s.pg.Pages()

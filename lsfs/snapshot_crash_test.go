@@ -50,7 +50,7 @@ func (g *gallery) step(tb testing.TB, s *Store, c *client) {
 	}
 	switch k := rng.IntN(20); {
 	case k == 0 && len(g.vols) < 3 && len(g.snaps) > 0:
-		from := pickOf(g, g.snaps)
+		from := pickOf(g.rng, g.snaps)
 		p := &modelVolume{g.snaps[from].main(), 1}
 		clear(p.version)
 		p.floor = 1
@@ -59,11 +59,11 @@ func (g *gallery) step(tb testing.TB, s *Store, c *client) {
 		must(err)
 		g.vols[g.last] = p
 	case k == 1 && len(g.vols) > 1:
-		id := pickOf(g, g.vols)
+		id := pickOf(g.rng, g.vols)
 		must(s.DeleteVolume(ctx, id))
 		delete(g.vols, id)
 	case k == 2:
-		id := pickOf(g, g.vols)
+		id := pickOf(g.rng, g.vols)
 		p := g.vols[id]
 		n := g.size()
 		must(s.Volume(id).Resize(ctx, n))
@@ -72,7 +72,7 @@ func (g *gallery) step(tb testing.TB, s *Store, c *client) {
 		}
 		p.size = n
 	case k < 6 && len(g.snaps) > 0:
-		id := pickOf(g, g.snaps)
+		id := pickOf(g.rng, g.snaps)
 		must(s.DeleteSnapshot(ctx, id))
 		delete(g.snaps, id)
 	case k == 6 && len(g.snaps) > 0:
@@ -80,7 +80,7 @@ func (g *gallery) step(tb testing.TB, s *Store, c *client) {
 	case k == 7:
 		must(s.checkpoint())
 	default:
-		id := pickOf(g, g.vols)
+		id := pickOf(g.rng, g.vols)
 		op, do := g.op(c, id)
 		c.must(op)
 		do()

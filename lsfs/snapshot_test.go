@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -180,13 +181,8 @@ func newGallery(seed uint64) *gallery {
 		farStart: []uint64{farMedium, farLarge}[seed%2]}
 }
 
-func pickOf[T any](g *gallery, m map[vol.ID]T) vol.ID {
-	var ids []vol.ID
-	for id := range m {
-		ids = append(ids, id)
-	}
-	slices.Sort(ids)
-	return ids[g.rng.IntN(len(ids))]
+func pickOf[T any](rng *rand.Rand, m map[vol.ID]T) vol.ID {
+	return slices.Sorted(maps.Keys(m))[rng.IntN(len(m))]
 }
 
 func (g *gallery) size() uint64 {
@@ -273,7 +269,7 @@ func (g *gallery) op(c *client, id vol.ID) (*Op, func()) {
 		op.Snapshot = sid
 		return op, func() { g.snaps[sid] = &modelSnapshot{p.main(), id, op.ID} }
 	case k == 15 && len(g.snaps) > 0:
-		op.Kind, op.Snapshot = OpRollback, pickOf(g, g.snaps)
+		op.Kind, op.Snapshot = OpRollback, pickOf(g.rng, g.snaps)
 		from := g.snaps[op.Snapshot]
 		c.s.mu.RLock()
 		n := c.s.holderOf(op.Snapshot) // nil: it is still in the queue
@@ -298,11 +294,11 @@ func (g *gallery) op(c *client, id vol.ID) (*Op, func()) {
 	op.Source = id
 	switch rng.IntN(4) {
 	case 0:
-		op.Source = pickOf(g, g.vols)
+		op.Source = pickOf(g.rng, g.vols)
 		src = g.vols[op.Source].content
 	case 1, 2:
 		if len(g.snaps) > 0 {
-			op.Source = pickOf(g, g.snaps)
+			op.Source = pickOf(g.rng, g.snaps)
 			src = g.snaps[op.Source].content
 		}
 	}
@@ -414,10 +410,10 @@ func (g *gallery) mustMatch(tb testing.TB, s *Store) {
 // side picks a volume or a snapshot.
 func (g *gallery) side() (vol.ID, *content) {
 	if len(g.snaps) > 0 && g.rng.IntN(3) > 0 {
-		id := pickOf(g, g.snaps)
+		id := pickOf(g.rng, g.snaps)
 		return id, g.snaps[id].content
 	}
-	id := pickOf(g, g.vols)
+	id := pickOf(g.rng, g.vols)
 	return id, g.vols[id].content
 }
 
@@ -474,7 +470,7 @@ func (g *gallery) mustDiffer(tb testing.TB, s *Store) {
 func (g *gallery) forge(tb testing.TB, s *Store, c *client) {
 	tb.Helper()
 	ctx := context.Background()
-	like := g.snaps[pickOf(g, g.snaps)]
+	like := g.snaps[pickOf(g.rng, g.snaps)]
 	base, have := vol.ID(0), g.content(like.size)
 	if g.rng.IntN(3) > 0 {
 		id, p := g.side()
@@ -611,7 +607,7 @@ func TestSnapshotModel(t *testing.T) {
 		for i := range 90 {
 			switch k := rng.IntN(48); {
 			case k < 28:
-				id := pickOf(g, g.vols)
+				id := pickOf(g.rng, g.vols)
 				var wg sync.WaitGroup
 				for range 1 + rng.IntN(4) {
 					op, do := g.op(c, id)
@@ -641,7 +637,7 @@ func TestSnapshotModel(t *testing.T) {
 					s.rooms().cleaner.mu.Unlock()
 				}
 			case k < 33 && len(g.vols) > 2:
-				id := pickOf(g, g.vols)
+				id := pickOf(g.rng, g.vols)
 				if err := s.DeleteVolume(ctx, id); err != nil {
 					t.Fatal(err)
 				}
@@ -649,7 +645,7 @@ func TestSnapshotModel(t *testing.T) {
 			case k == 33 && len(g.vols) < 5:
 				g.create(t, s)
 			case k < 36:
-				id := pickOf(g, g.vols)
+				id := pickOf(g.rng, g.vols)
 				p := g.vols[id]
 				n := g.size()
 				if err := s.Volume(id).Resize(ctx, n); err != nil {
@@ -660,7 +656,7 @@ func TestSnapshotModel(t *testing.T) {
 				}
 				p.size = n
 			case k < 38 && len(g.snaps) > 0 && len(g.vols) < 5:
-				from := pickOf(g, g.snaps)
+				from := pickOf(g.rng, g.snaps)
 				p := &modelVolume{g.snaps[from].main(), 1}
 				clear(p.version)
 				p.floor = 1
@@ -673,7 +669,7 @@ func TestSnapshotModel(t *testing.T) {
 				}
 				g.vols[g.last] = p
 			case k < 41 && len(g.snaps) > 0:
-				id := pickOf(g, g.snaps)
+				id := pickOf(g.rng, g.snaps)
 				n := s.Snapshot(id)
 				if err := s.DeleteSnapshot(ctx, id); err != nil {
 					t.Fatal(err)

@@ -87,8 +87,7 @@ func (f *forest) must(err error) {
 }
 
 func (f *forest) pick(of map[vol.ID]*tall) (vol.ID, *tall) {
-	ids := slices.Sorted(maps.Keys(of))
-	id := ids[f.rng.IntN(len(ids))]
+	id := pickOf(f.rng, of)
 	return id, of[id]
 }
 
