@@ -36,7 +36,7 @@ func (c *mover) empty(n uint32, why purpose) {
 	}
 	_, done := c.core.checkpoints()
 	c.packing.grouping = c.packing.eager || c.packing.from.Load() <= done
-	c.torn = nil
+	c.flaws = flaws{}
 	err := c.read(n)
 	unread := err != nil
 	if err == nil && why == toPack && !c.worthPacking(n) {
@@ -65,8 +65,8 @@ func (c *mover) empty(n uint32, why purpose) {
 			seg.GiveUp(unread)
 		}
 	})
-	if left && c.torn != nil {
-		_ = c.core.report(c.torn)
+	if left {
+		c.reportLeft(n)
 	}
 	if err != nil && !errors.Is(err, errNoRoom) && !failed {
 		c.news.Warn("segment cannot be cleaned", "segment", n, "err", err)

@@ -231,6 +231,21 @@ func TestRelaxedFlushFails(t *testing.T) {
 	}
 }
 
+// TestRelaxedWriteFails: a write that fails stops the store, though nobody waits for its flush.
+func TestRelaxedWriteFails(t *testing.T) {
+	r := newRig(t, 1, 12<<20)
+	s := r.start()
+	mustCreate(t, s, 1, 100)
+	c := newClient(t, s)
+	r.disks["disk0"].FailNth(devicetest.Write, 1, unix.EIO)
+	if err := c.do(c.relaxed(1, 7, 77)); !errors.Is(err, ErrPoisoned) || !errors.Is(err, unix.EIO) {
+		t.Fatalf("a failed write: %v", err)
+	}
+	if err := s.Close(); !errors.Is(err, ErrPoisoned) {
+		t.Fatalf("close: %v", err)
+	}
+}
+
 // TestRelaxedTail leaves a long tail that was never flushed, over several segments, of
 // which the device keeps everything but one commit in the middle.
 func TestRelaxedTail(t *testing.T) {

@@ -36,7 +36,7 @@ type mover struct {
 	placed []move                  // written, not logged yet
 	ahead  lookahead               // identities of the segment's blocks
 	found  format.Entry            // scratch
-	torn   *CorruptError           // a damaged commit of the segment; nil: none
+	flaws  flaws                   // of the segment
 	unread time.Time               // when the first of the unread segments failed; zero: there are none
 
 	squeeze bool // the segment's blocks are recompressed

@@ -2,10 +2,37 @@ package lsfs
 
 import (
 	"errors"
+	"fmt"
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/format"
 )
+
+// flaws is the damage that the mover has met in a segment.
+type flaws struct {
+	torn   *CorruptError // a commit whose records are damaged; nil: none
+	blocks bool          // a live block is damaged, and was reported
+	end    uint32        // offset behind the last commit that has a header
+}
+
+// reportBlock reports a damaged block, which stays where it is.
+func (c *mover) reportBlock(bid BID, e *format.Entry, sum uint32, cause error) {
+	ce := corruptAt(c.segs, "block", e.Addr, e.Sum, sum, cause)
+	ce.BID, ce.Fingerprint = bid, e.Fingerprint
+	_ = c.core.report(ce)
+	c.flaws.blocks = true
+}
+
+// reportLeft reports the commit that has kept live blocks in a segment, unless their own damage explains them.
+func (c *mover) reportLeft(n uint32) {
+	switch f := &c.flaws; {
+	case f.torn != nil:
+		_ = c.core.report(f.torn)
+	case !f.blocks && f.end < c.segs.Bytes:
+		_ = c.core.report(corruptAt(c.segs, "commit", format.MakeAddr(n, f.end), 0, 0,
+			fmt.Errorf("no header, but live blocks follow: %w", format.ErrInvalid)))
+	}
+}
 
 // records calls f for each record in the segment that buf holds. payload is the address of the payload of the record's
 // commit.
@@ -17,11 +44,11 @@ func (c *mover) records(n uint32, f func(n uint32, payload format.Addr, r format
 			at > 0 && h.Generation != generation {
 			break // the end of the commits, or damage: live blocks behind it then stay
 		}
-		generation = h.Generation
+		generation, c.flaws.end = h.Generation, at+h.Total
 		rest := c.buf[at+format.CommitHeaderSize:][:h.RecordBytes]
 		if sum := format.Checksum(rest); sum != h.RecordSum {
 			// Damage, or a power cut during the write. After a power cut nothing in this commit is in use.
-			c.torn = corruptAt(c.segs, "commit", format.MakeAddr(n, at), h.RecordSum, sum, nil)
+			c.flaws.torn = corruptAt(c.segs, "commit", format.MakeAddr(n, at), h.RecordSum, sum, nil)
 			continue
 		}
 		for len(rest) > 0 {
@@ -116,9 +143,7 @@ func (c *mover) block(n uint32, bid BID, at format.Addr) error {
 		damage = err
 	}
 	if sum != e.Sum || damage != nil {
-		ce := corruptAt(c.segs, "block", at, e.Sum, sum, damage)
-		ce.BID, ce.Fingerprint = bid, e.Fingerprint
-		_ = c.core.report(ce)
+		c.reportBlock(bid, e, sum, damage)
 		return nil
 	}
 	return c.put([]move{{bid: bid, old: at, sum: e.Sum, enc: e.Encoding}}, data, false)
@@ -187,9 +212,7 @@ func (c *mover) members(n uint32, r format.Record, from, to int) error {
 			}
 			why = err
 		}
-		ce := corruptAt(c.segs, "block", l.e.Addr, l.e.Sum, sum, why)
-		ce.BID, ce.Fingerprint = l.bid, l.e.Fingerprint
-		_ = c.core.report(ce)
+		c.reportBlock(l.bid, &l.e, sum, why)
 	}
 	return nil
 }
