@@ -157,7 +157,13 @@ type reply struct {
 
 func dial(tb testing.TB, b *bench) *client {
 	tb.Helper()
-	conn, err := net.Dial("tcp", b.addr)
+	return dialAs(tb, b, "127.0.0.1")
+}
+
+// dialAs is dial from one of the loopback addresses.
+func dialAs(tb testing.TB, b *bench, source string) *client {
+	tb.Helper()
+	conn, err := dialFrom(source, b.addr)
 	if err != nil {
 		tb.Fatal(err)
 	}

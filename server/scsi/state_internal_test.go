@@ -1,6 +1,7 @@
 package scsi
 
 import (
+	"bytes"
 	"errors"
 	"strings"
 	"testing"
@@ -34,6 +35,18 @@ func TestCheckedEdit(t *testing.T) {
 	task.Aborted.Store(true)
 	if _, err := edit(&luState{aborts: 3}); !errors.Is(err, ErrBusy) {
 		t.Errorf("aborted: %v", err)
+	}
+}
+
+// A section of a newer version outlasts a change that this version makes.
+func TestUnknownSectionStays(t *testing.T) {
+	newer := []byte{200, 0, 2, 'h', 'i'}
+	st, err := decodeState(StateID{}, append([]byte{stateVersion}, newer...))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if b := st.edited(eventReset, portA).encode(nil); !bytes.HasSuffix(b, newer) {
+		t.Errorf("encoded as %x", b)
 	}
 }
 
