@@ -55,7 +55,7 @@ func (r *rooms) furnishScrub(s *Store, c *Config) {
 		ScrubBlocks:      b.blocks,
 		ScrubCommits:     p.commits.commits,
 	}
-	k.begin, k.finish = b.begin, b.finish
+	k.begin, k.finish, k.checkpoint = b.begin, b.finish, inside.checkpoint
 	k.retry = func(ctx context.Context) { b.retry(ctx, inside.lostNow()) }
 }
 

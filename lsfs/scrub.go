@@ -42,14 +42,15 @@ type Donor func(ctx context.Context, fp dedup.Fingerprint, places []Place) (dedu
 
 // scrubber begins passes when they are due or asked for, and takes them through their phases.
 type scrubber struct {
-	scrubPass // mu guards the fields below as well
-	doubts    *doubts
-	news      news
-	now       func() time.Time
-	phases    map[ScrubPhase]func(context.Context) error
-	begin     func()                      // before a pass
-	finish    func(context.Context) error // ends a pass
-	retry     func(context.Context)       // looks once a minute for copies of lost blocks
+	scrubPass  // mu guards the fields below as well
+	doubts     *doubts
+	news       news
+	now        func() time.Time
+	phases     map[ScrubPhase]func(context.Context) error
+	begin      func()                      // before a pass
+	finish     func(context.Context) error // ends a pass
+	checkpoint func() error
+	retry      func(context.Context) // looks once a minute for copies of lost blocks
 
 	cond    sync.Cond // signalled at the end of a pass
 	asked   bool      // a pass shall begin now
@@ -214,6 +215,9 @@ func (k *scrubber) run(ctx context.Context) error {
 	if err := k.finish(ctx); err != nil {
 		return err
 	}
+	if err := k.secure(); err != nil {
+		return err
+	}
 	k.mu.Lock()
 	r := &k.state.Current
 	r.Finished = k.now()
@@ -229,4 +233,16 @@ func (k *scrubber) run(ctx context.Context) error {
 	k.news.Info("scrub is through", "blocks", last.Blocks, "pages", last.Pages, "damaged", last.Damaged, "repaired",
 		last.Repaired, "lost", last.Lost, "counters", last.Counters)
 	return nil
+}
+
+// secure takes a checkpoint if the pass has repaired anything. Until then a start needs the damaged places: a mended
+// page is only in RAM, and the damage around a block may include the end of the log, which no phase can verify.
+func (k *scrubber) secure() error {
+	k.mu.Lock()
+	repaired := k.state.Current.Repaired
+	k.mu.Unlock()
+	if repaired == 0 {
+		return nil
+	}
+	return k.checkpoint()
 }

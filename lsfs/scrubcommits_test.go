@@ -1,36 +1,39 @@
 package lsfs
 
 import (
+	"bytes"
+	"context"
 	"testing"
 
+	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/device"
+	"github.com/twinsan/twinsan/lsfs/device/devicetest"
 	"github.com/twinsan/twinsan/lsfs/format"
 	"github.com/twinsan/twinsan/vol"
 )
 
-// liveSegment returns a segment that holds live blocks.
-func liveSegment(s *Store) uint32 {
-	for n, seg := range s.segs.Scan() {
-		if seg.Live() > 0 {
-			return n
-		}
+// addrOf returns where a block of volume 1 is stored.
+func addrOf(t *testing.T, s *Store, no vol.BlockNo) format.Addr {
+	t.Helper()
+	l, err := core{s}.blockAt(1, no)
+	if err != nil {
+		t.Fatal(err)
 	}
-	return format.NoSegment
+	return l.e.Addr
 }
 
-// lastCommit returns the address of the last commit in a segment.
-func lastCommit(s *Store, n uint32) format.Addr {
+// lastCommit returns the header of the last commit in a segment.
+func lastCommit(s *Store, n uint32) (last format.Commit) {
 	k := core{s}.reader(format.PageSize)
 	defer device.FreeAligned(k.buf)
 	var c format.Commit
-	last := uint32(0)
 	for off := uint32(0); off < s.segs.Bytes; off += c.Total {
 		if ok, _ := k.header(n, off, &c); !ok {
 			break
 		}
-		last = off
+		last = c
 	}
-	return format.MakeAddr(n, last)
+	return last
 }
 
 // TestLastCommitDamaged damages the last commit of a segment: no later one there shows that it is missing. The damage
@@ -41,12 +44,12 @@ func TestLastCommitDamaged(t *testing.T) {
 		if err := (core{s}).turnTheLog(); err != nil {
 			t.Fatal(err)
 		}
-		return liveSegment(s)
+		return addrOf(t, s, 0).Segment()
 	}
 	moved := func(t *testing.T, s *Store) uint32 {
 		written(t, s)
 		chill(s, 1, false)
-		return liveSegment(s)
+		return addrOf(t, s, 0).Segment()
 	}
 	root := func(t *testing.T, s *Store) uint32 {
 		if err := s.checkpoint(); err != nil {
@@ -59,7 +62,7 @@ func TestLastCommitDamaged(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		seal    func(*testing.T, *Store) uint32
-		off     format.Addr
+		off     uint32
 		cleaner bool // it comes before the scrub
 	}{
 		{"header of written blocks, cleaner", written, header, true},
@@ -79,7 +82,7 @@ func TestLastCommitDamaged(t *testing.T) {
 			mustCreate(t, s, 1, blocks)
 			fillNoise(newClient(t, s), new(vol.Seq), blocks, 1)
 			n := c.seal(t, s)
-			d, off := s.segs.Locate(lastCommit(s, n) + c.off)
+			d, off := s.segs.Locate(format.MakeAddr(n, lastCommit(s, n).Offset+c.off))
 			r.disks[d.Path()].FlipBit(off, 3)
 			if c.cleaner {
 				s.rooms().cleaner.empty(n, toClean)
@@ -98,4 +101,72 @@ func TestLastCommitDamaged(t *testing.T) {
 			mustRead(t, s.Volume(1), blocks, func(i uint64) []byte { return noise(i + 1) })
 		})
 	}
+}
+
+// TestBadStretch spoils many sectors side by side, with headers, records, blocks or pages: they cannot be read, or hold
+// garbage. A scrub repairs all of it, and the pool is whole after a power cut right behind that scrub.
+func TestBadStretch(t *testing.T) {
+	eachSeed(t, 30, func(t *testing.T, seed uint64) {
+		const blocks = 600
+		rng := testRand(seed)
+		r := newRig(t, seed, 24<<20)
+		r.opts = func(c *Config) { c.ScrubInterval = -1 }
+		r.configure()
+		if seed%2 == 0 {
+			r.cold = &coldStores{}
+		}
+		s := r.start()
+		mustCreate(t, s, 1, blocks)
+		c := newClient(t, s)
+		content := func(i uint64) []byte { return rotBlock(i + 1) }
+		intact := map[dedup.Fingerprint]dedup.Block{}
+		for at, seq := uint64(0), vol.Seq(1); at < blocks; seq++ {
+			var data []byte
+			for i := range min(1+rng.Uint64N(24), blocks-at) {
+				b, _ := c.reduce(content(at+i), false)
+				intact[b.Fingerprint], data = b, append(data, content(at+i)...)
+			}
+			c.must(c.write(1, seq, vol.BlockNo(at), data))
+			at += uint64(len(data) / dedup.BlockSize)
+		}
+		chill(s, rng.IntN(6), false)
+		var pages []format.Addr // all are in RAM too
+		if rng.IntN(2) == 0 {   // else a start needs the spoilt log
+			if err := s.checkpoint(); err != nil {
+				t.Fatal(err)
+			}
+			core{s}.metadataAt(func(at format.Addr) { pages = append(pages, at) })
+		}
+		s.SetDonor(func(_ context.Context, fp dedup.Fingerprint, _ []Place) (dedup.Block, error) {
+			return intact[fp], nil
+		})
+
+		// The stretch has a live block or page, and ends before the part of the segment that is not written yet.
+		hit := addrOf(t, s, vol.BlockNo(rng.IntN(blocks)))
+		if len(pages) > 0 && rng.IntN(2) == 0 {
+			hit = pages[rng.IntN(len(pages))]
+		}
+		n, page := hit.Segment(), hit.Offset()/format.PageSize
+		last := lastCommit(s, n)
+		from, to := rng.Uint32N(page+1), page+1+rng.Uint32N((last.Offset+last.Total)/format.PageSize-page)
+		_, off := s.segs.Locate(format.MakeAddr(n, from*format.PageSize))
+		garbage := bytes.Repeat(noise(seed), int(to-from))
+		r.disks["disk0"].Overwrite(off, garbage)
+		if rng.IntN(2) == 0 {
+			r.disks["disk0"].FailRange(devicetest.Read, off, off+int64(len(garbage)), nil)
+		}
+		if first := mustScrub(t, s); first.Damaged == 0 || first.Repaired != first.Damaged {
+			t.Errorf("the first scrub: %+v", first)
+		}
+		after := r.crash(devicetest.CrashOptions{Seed: seed})
+		mustScrub(t, s) // of the commits in a segment that was still open
+		if third := mustScrub(t, s); third.Damaged != 0 {
+			t.Errorf("the third scrub: %+v", third)
+		}
+		mustClose(t, s)
+		s = after.start()
+		mustRead(t, s.Volume(1), blocks, content)
+		mustCheck(t, s)
+		mustClose(t, s)
+	})
 }
