@@ -76,8 +76,7 @@ func (c *mover) empty(n uint32, why purpose) {
 	}
 }
 
-// read reads a segment in parts, so that reads of hosts get in between. It replaces an unreadable page by zeros: the
-// blocks there then fail their checksums and stay, and the others can move.
+// read reads a segment into buf. The blocks on unreadable pages stay, and the others can move.
 //
 // Reading only headers and live blocks was tried. It spares two thirds of the bytes where a seventh is live, but the
 // many short reads take as long.
@@ -85,23 +84,8 @@ func (c *mover) empty(n uint32, why purpose) {
 // So were reads and writes of 128 KiB with pauses between them, here and in checkpoints. A host's write that meets one
 // waits less, but many more writes meet one: hosts with few writes under way lose up to an eighth of their rate.
 func (c *mover) read(n uint32) error {
-	unreadable := 0
-	for at := uint32(0); at < c.segs.Bytes; at += fillPart {
-		part := c.buf[at:min(at+fillPart, c.segs.Bytes)]
-		if c.segs.Read(part, format.MakeAddr(n, at)) == nil {
-			continue
-		}
-		for i := 0; i < len(part); i += format.PageSize {
-			page, from := part[i:i+format.PageSize], format.MakeAddr(n, at+uint32(i))
-			err := c.segs.Read(page, from)
-			if err == nil {
-				continue
-			}
-			clear(page)
-			if unreadable++; unreadable > unreadableMost {
-				return c.core.report(corruptAt(c.segs, "commit", from, 0, 0, err))
-			}
-		}
+	if damage := readSegment(c.segs, n, c.buf); damage != nil {
+		return c.core.report(damage)
 	}
 	return nil
 }

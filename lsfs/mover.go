@@ -71,13 +71,8 @@ const (
 	toDemote                // to move its blocks to capacity
 )
 
-const (
-	// smallPool is the number of segments below which moved blocks are not kept apart by how often they were moved.
-	smallPool = 128
-	// unreadableMost is how many unreadable pages of a segment the mover skips, because a device may take seconds to
-	// report each of them. Where more are unreadable, a scrub moves the intact blocks.
-	unreadableMost = 16
-)
+// smallPool is the number of segments below which moved blocks are not kept apart by how often they were moved.
+const smallPool = 128
 
 func (c *mover) free() {
 	device.FreeAligned(c.buf)

@@ -484,6 +484,33 @@ func TestSalvageRot(t *testing.T) {
 	}
 }
 
+// TestSalvageUnreadable: a bad sector costs only the blocks on it. A segment with very many is let go.
+func TestSalvageUnreadable(t *testing.T) {
+	t.Parallel()
+	notUnderRace(t)
+	base := newSalvageRig(t, 3, true)
+	base.lose("disk2")
+	want := base.copyOf().salvage(t)
+	// spoil salvages with so many unreadable pages at the end of each segment of one disk.
+	spoil := func(pages int64) *SalvageReport {
+		r := base.copyOf()
+		for end := int64(format.SuperblockArea + format.SegmentMin); end <= 24<<20; end += format.SegmentMin {
+			r.disks["disk0"].FailRange(devicetest.Read, end-pages*format.PageSize, end, nil)
+		}
+		report := r.salvage(t)
+		r.disks["disk0"].Heal() // a sector that is written anew can be read
+		s, _ := r.mustRefill(t)
+		mustClose(t, s)
+		return report
+	}
+	if got := spoil(1); got.LetGo != want.LetGo || got.Blocks < want.Blocks*9/10 {
+		t.Errorf("one bad sector in each segment: %+v, without them %+v", got, want)
+	}
+	if got := spoil(unreadableMost + 1); got.LetGo <= want.LetGo {
+		t.Errorf("many bad sectors in each segment: %+v, without them %+v", got, want)
+	}
+}
+
 // TestSalvageShort fills a salvaged pool with other content: kept blocks make way for it, and writes do not fail.
 func TestSalvageShort(t *testing.T) {
 	t.Parallel()

@@ -18,14 +18,8 @@ type walker struct {
 
 // segment reads a segment and lists its blocks.
 func (w *walker) segment(n uint32) walked {
-	w.out = walked{segment: n}
-	t := w.s.segs
-	for at := uint32(0); at < t.Bytes; at += fillPart {
-		end := min(at+fillPart, t.Bytes)
-		d, off := t.Locate(format.MakeAddr(n, at))
-		if w.out.err = d.ReadAt(w.buf[at:end], off); w.out.err != nil {
-			return w.out // the cleaner could not read it either
-		}
+	if damage := readSegment(w.s.segs, n, w.buf); damage != nil {
+		return walked{segment: n, err: damage} // the cleaner could not read it either
 	}
 	return w.parse(n)
 }

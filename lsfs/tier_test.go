@@ -304,6 +304,34 @@ func TestReadOnceStays(t *testing.T) {
 	mustClose(t, s)
 }
 
+// TestCapacityIsFull: blocks that find no room on capacity stay on flash, and their segments are emptied all the same.
+func TestCapacityIsFull(t *testing.T) {
+	r := newTiers(t, 32<<20, 8<<20)
+	r.opts = func(c *Config) { c.ScrubInterval = -1 }
+	r.configure()
+	s := r.start()
+	const blocks = 3000
+	v, _ := poured(t, s, blocks)
+	var sealed []uint32
+	for n, seg := range s.segs.Scan() {
+		if seg.State() == disks.SegmentSealed && seg.Live() > 0 {
+			sealed = append(sealed, n)
+		}
+	}
+	for _, n := range sealed {
+		s.rooms().cleaner.empty(n, toDemote)
+		if live := (core{s}).liveBytes(n); live != 0 {
+			t.Fatalf("%d bytes stay in segment %d", live, n)
+		}
+	}
+	if on := where(t, v, 0, blocks); on[disks.Capacity] < blocks/3 || on[disks.Flash] < blocks/3 {
+		t.Errorf("blocks on each class: %v", on)
+	}
+	mustRead(t, v, blocks, noise)
+	mustCheck(t, s)
+	mustClose(t, s)
+}
+
 // TestMetadataComesBack: when writes outran the flash the log and the maps went to capacity; when there
 // is room again they leave it, and the pool can do without that device.
 func TestMetadataComesBack(t *testing.T) {
