@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/twinsan/twinsan/lsfs/device/devicetest"
 )
 
 // TestMove (M6): a volume goes back and forth under load from both nodes. No
@@ -136,6 +138,40 @@ func TestMoveWithoutQuorum(t *testing.T) {
 	if got := c.read(t, 0, 4096); !bytes.Equal(got, data) {
 		t.Error("a held write is missing")
 	}
+}
+
+// TestMoveGivenUp (M6): a move is given up while it waits for an operation in flight. The owner serves on, also the
+// commands that it has held meanwhile.
+func TestMoveGivenUp(t *testing.T) {
+	t.Parallel()
+	b, disks, _, a, _ := diskPair(t, 8<<20)
+	a.write(t, 0, pattern(1, 4096))
+	b.inSync(1, 2)
+	v, written := a.Volume(1), make(chan error, 2)
+	write := func(off uint64) { written <- a.do(&Request{Op: OpWrite, Off: off, Len: 4096, Data: pattern(2, 4096)}) }
+	release := disks[2].Hold(devicetest.Flush)
+	go write(0)
+	eventually(t, "a write is in flight", func() bool {
+		v.mu.Lock()
+		defer v.mu.Unlock()
+		return v.owner.flight.len() > 0
+	})
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	moved := make(chan error, 1)
+	go func() { moved <- v.MoveTo(ctx, 2) }()
+	eventually(t, "the owner stops", func() bool { return !v.Status().Serving })
+	go write(4096)
+	eventually(t, "a write is held", func() bool { return v.Status().Held == 1 })
+	cancel()
+	if err := <-moved; !errors.Is(err, context.Canceled) {
+		t.Errorf("the move ends with %v", err)
+	}
+	release()
+	if err := errors.Join(<-written, <-written); err != nil || b.record().Owner != 1 {
+		t.Errorf("the writes end with %v, and the record is %+v", err, b.record())
+	}
+	b.equal()
 }
 
 // TestMoveRefused (M6): the node that is to get the volume leaves the in-sync set before the move is decided. The owner
