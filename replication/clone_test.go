@@ -231,6 +231,47 @@ func TestRefusedCloneIsFilled(t *testing.T) {
 	b.equalAs(1)
 }
 
+// TestCloneWaitsAtReplica (C4): a clone that had to wait at a replica is made only if its source has not changed
+// meanwhile. Otherwise the replica refuses it, and is filled.
+func TestCloneWaitsAtReplica(t *testing.T) {
+	for _, changes := range []bool{false, true} {
+		t.Run(fmt.Sprint("source changes ", changes), func(t *testing.T) {
+			b := newBench(t)
+			a, c := b.pair(4 << 20)
+			b.createAs(2, 4<<20, 1)
+			b.inSyncAs(2, 1, 2)
+			a.writeTo(t, 2, 0, pattern(1, 1<<20))
+			a.write(t, 0, pattern(2, 4096))
+			epoch, v := b.record().Epoch, c.Volume(1)
+			v.mu.Lock()
+			v.copy.frozen = true
+			v.mu.Unlock()
+			cloned := make(chan error, 1)
+			go func() { cloned <- a.do(&Request{Op: OpClone, Len: 1 << 20, Source: 2}) }()
+			eventually(t, "the clone waits", func() bool {
+				v.mu.Lock()
+				defer v.mu.Unlock()
+				return len(v.copy.blocked) == 1
+			})
+			if changes {
+				a.writeTo(t, 2, 2<<20, pattern(3, 4096))
+			}
+			v.mu.Lock()
+			v.copy.frozen = false
+			v.unblock()
+			v.mu.Unlock()
+			if err := <-cloned; err != nil {
+				t.Fatal(err)
+			}
+			if struck := b.record().Epoch > epoch; struck != changes {
+				t.Errorf("the replica was struck: %v", struck)
+			}
+			b.inSync(1, 2)
+			b.equal()
+		})
+	}
+}
+
 // TestCloneUnderFire clones from a range that others overwrite, while ownership of
 // both volumes moves and a node dies. A clone is always a value that the source had
 // as a whole; the copies stay equal.

@@ -146,21 +146,16 @@ func TestMoveGivenUp(t *testing.T) {
 	t.Parallel()
 	b, disks, _, a, _ := diskPair(t, 8<<20)
 	a.write(t, 0, pattern(1, 4096))
-	b.inSync(1, 2)
 	v, written := a.Volume(1), make(chan error, 2)
 	write := func(off uint64) { written <- a.do(&Request{Op: OpWrite, Off: off, Len: 4096, Data: pattern(2, 4096)}) }
 	release := disks[2].Hold(devicetest.Flush)
 	go write(0)
-	eventually(t, "a write is in flight", func() bool {
-		v.mu.Lock()
-		defer v.mu.Unlock()
-		return v.owner.flight.len() > 0
-	})
+	eventually(t, "a write is in flight", func() bool { return v.Status().InFlight > 0 })
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	moved := make(chan error, 1)
 	go func() { moved <- v.MoveTo(ctx, 2) }()
-	eventually(t, "the owner stops", func() bool { return !v.Status().Serving })
+	eventually(t, "the owner stops", func() bool { return !v.active.Load() })
 	go write(4096)
 	eventually(t, "a write is held", func() bool { return v.Status().Held == 1 })
 	cancel()

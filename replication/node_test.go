@@ -427,17 +427,11 @@ func (b *bench) stop(id NodeID, n *testNode) {
 	}
 }
 
-// pairBy starts two nodes with one volume, owned by the first and in sync on both.
+// pairBy starts two nodes with one volume, owned by the first and in sync on both. The owner knows that.
 func (b *bench) pairBy(start func(NodeID) *testNode, size uint64) (a, c *testNode) {
 	a, c = start(1), start(2)
 	b.create(size, 1)
 	b.inSync(1, 2)
-	return a, c
-}
-
-// pair is pairBy on new pools. It also waits until the owner knows that both are in sync.
-func (b *bench) pair(size uint64) (a, c *testNode) {
-	a, c = b.pairBy(b.start, size)
 	eventually(b.t, "the owner knows it", func() bool {
 		v := a.Volume(1)
 		v.mu.Lock()
@@ -446,6 +440,9 @@ func (b *bench) pair(size uint64) (a, c *testNode) {
 	})
 	return a, c
 }
+
+// pair is pairBy on new pools.
+func (b *bench) pair(size uint64) (a, c *testNode) { return b.pairBy(b.start, size) }
 
 // readRecords waits until no node is about to read the records: what is recorded next without telling a node stays
 // unknown to it.
