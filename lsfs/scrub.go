@@ -49,8 +49,8 @@ type scrubber struct {
 	phases     map[ScrubPhase]func(context.Context) error
 	begin      func()                      // before a pass
 	finish     func(context.Context) error // ends a pass
-	checkpoint func() error
-	retry      func(context.Context) // looks once a minute for copies of lost blocks
+	checkpoint func() error                // makes repairs durable
+	retry      func(context.Context)       // looks once a minute for copies of lost blocks
 
 	cond    sync.Cond // signalled at the end of a pass
 	asked   bool      // a pass shall begin now
