@@ -157,10 +157,10 @@ type reply struct {
 
 func dial(tb testing.TB, b *bench) *client {
 	tb.Helper()
-	return dialAs(tb, b, "127.0.0.1")
+	return dialAs(tb, b, "")
 }
 
-// dialAs is dial from one of the loopback addresses.
+// dialAs is dial from one of the loopback addresses; from any if source is empty.
 func dialAs(tb testing.TB, b *bench, source string) *client {
 	tb.Helper()
 	conn, err := dialFrom(source, b.addr)
