@@ -19,6 +19,8 @@ func TestScrubPhases(t *testing.T) {
 			return nil
 		}}
 	k.init(&Config{ScrubInterval: time.Hour, Now: time.Now}, func() error { return nil }, func() int64 { return 0 })
+	checkpoints := 0
+	k.checkpoint = func() error { checkpoints++; return nil }
 	stopped := errors.New("stopped")
 	for _, p := range scrubOrder {
 		k.phases[p] = func(context.Context) error {
@@ -48,5 +50,8 @@ func TestScrubPhases(t *testing.T) {
 	}
 	if last := k.status(nil).Last; last.Damaged != 5 || last.Repaired != 4 || last.Finished.IsZero() {
 		t.Errorf("%+v", last)
+	}
+	if checkpoints != 1 {
+		t.Errorf("%d checkpoints, want one behind the repairs", checkpoints)
 	}
 }
