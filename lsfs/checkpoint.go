@@ -189,61 +189,6 @@ func (c *checkpointer) beginCut(pos format.Position, progress uint64) {
 	c.start <- struct{}{}
 }
 
-// writeCuts writes the checkpoints that are cut, and asks for one when the interval is over.
-func (c *checkpointer) writeCuts() {
-	s := c.s
-	tick := time.NewTicker(c.interval)
-	defer tick.Stop()
-	var t ticks
-	for {
-		select {
-		case _, ok := <-c.start:
-			if !ok {
-				c.discardLast()
-				return
-			}
-			c.writeCut()
-		case <-tick.C:
-			// While no segment is freed, checkpoints only take space. The length of the log asks for enough of them.
-			cuts, _ := c.numbers()
-			if t.due(cuts, c.backlog.bytes.Load()) && c.changed.Load() && !(s.doubts.low.Load() && c.room.short()) {
-				c.mu.Lock()
-				c.wanted = max(c.wanted, c.cuts+1)
-				c.mu.Unlock()
-				c.store.wake()
-			}
-			c.discardIdle(time.Now().Add(c.interval / 8))
-		}
-	}
-}
-
-// ticks decides at each end of the interval whether time alone is a reason for a checkpoint. It is while operations
-// are few: a checkpoint costs little then. Under load it would write pages that change again at once, a page or two for
-// each random write. There it waits for the length of the log or the number of dirty pages, which bound the replay, and
-// for ticksMost intervals at most.
-type ticks struct {
-	cuts uint64 // number of the last cut at the last tick
-	log  int64  // bytes of log since that cut
-	n    int    // ticks since that cut
-}
-
-const (
-	// quietBytes is the length of log in an interval up to which operations are few: some hundred small writes.
-	quietBytes = 1 << 20
-	ticksMost  = 10
-)
-
-// due is called at each tick, with the number of the last cut and the bytes of log since then.
-func (t *ticks) due(cuts uint64, log int64) bool {
-	if t.cuts != cuts {
-		t.cuts, t.log, t.n = cuts, 0, 0
-	}
-	since := log - t.log
-	t.log = log
-	t.n++
-	return since < quietBytes || ticksMost <= t.n
-}
-
 // writeCut writes the checkpoint that was cut, and wakes everyone who waits for it.
 func (c *checkpointer) writeCut() {
 	err := c.store.Failure()
@@ -346,8 +291,7 @@ func (c *checkpointer) writeCheckpoint() error {
 		s.segs.AddPages(seg, -format.PageSize)
 	}
 	s.mu.Unlock()
-	when := c.discards.when(c.stats.logBytes.Load())
-	c.room.gave(s.segs.EndQuarantine(c.number, when, s.doubts.low.Load))
+	c.room.gave(s.segs.EndQuarantine(c.number, s.doubts.low.Load))
 	return nil
 }
 

@@ -6,49 +6,58 @@ import (
 	"github.com/twinsan/twinsan/lsfs/disks"
 )
 
-// discards decides when devices are told about freed segments. A discard holds up the writes of hosts for milliseconds.
-// While much is written that is in vain, because the lowest free segments are used again within seconds. So then only
-// segments are discarded that stay free for a whole Config.CheckpointInterval. It belongs to the goroutine that writes
-// checkpoints.
+// discards paces the discards of freed segments. Each holds up the I/O of hosts for milliseconds, and under load it
+// would be in vain, because the lowest free segments are used again within seconds. So a segment is discarded only when
+// it has stayed free for a whole Config.CheckpointInterval, and one at a time, between checkpoints. It belongs to the
+// goroutine that writes checkpoints.
 type discards struct {
-	on      bool  // Config.Discard
-	written int64 // bytes of all streams when they were last found busy
-	busy    time.Time
+	on      bool // Config.Discard
+	segs    *disks.Segments
+	allowed func() bool
+	rested  <-chan time.Time // fires when step may be called; nil: not before the next tick
 }
 
-// After each busyBytes that were written, discards are put off for busyTime.
-const busyBytes, busyTime = 32 << 20, 10 * time.Second
+const (
+	// discardShare: discards keep the devices busy for one part in so many of the time, at most.
+	discardShare = 4
+	// discardsLast is how long a store that closes goes on with discards.
+	discardsLast = 2 * time.Second
+)
 
-// when decides for the segments that are freed now. written is the bytes of all streams so far.
-func (d *discards) when(written int64) disks.Discarding {
-	if written-d.written >= busyBytes {
-		d.written, d.busy = written, time.Now()
-	}
-	switch {
-	case !d.on:
-		return disks.DiscardNever
-	case time.Since(d.busy) < busyTime:
-		return disks.DiscardLater
-	}
-	return disks.DiscardNow
-}
-
-// discardIdle makes up for discards that were put off, until a deadline. It gives way to a checkpoint. Each discard
-// keeps a free segment out of use for a moment, so they also wait while free segments are few.
-func (c *checkpointer) discardIdle(deadline time.Time) {
-	if !c.discards.on {
+// tick is called at the end of each interval.
+func (d *discards) tick() {
+	if !d.on {
 		return
 	}
-	c.s.segs.DiscardIdle(func() bool {
-		return len(c.start) > 0 || c.room.low() || c.s.doubts.low.Load() || c.store.Failure() != nil ||
-			time.Now().After(deadline)
-	})
+	d.segs.AgeDiscards()
+	if d.rested == nil {
+		d.rested = time.After(0)
+	}
 }
 
-// discardLast makes up for as many discards as a store that closes has time for.
-func (c *checkpointer) discardLast() {
-	deadline := time.Now().Add(2 * time.Second)
-	// A segment that was freed lately becomes due in the first pass, and is discarded in the second.
-	c.discardIdle(deadline)
-	c.discardIdle(deadline)
+// step does a discard, and sets the time for the next one.
+func (d *discards) step() {
+	d.rested = nil
+	if began := time.Now(); d.next() {
+		d.rested = time.After(time.Since(began) * (discardShare - 1))
+	}
+}
+
+func (d *discards) next() bool { return d.allowed() && d.segs.DiscardNext() }
+
+// last does as many discards as a store that closes has time for.
+func (d *discards) last() {
+	if !d.on {
+		return
+	}
+	d.segs.AgeDiscards()
+	d.segs.AgeDiscards() // for segments that were freed lately
+	for deadline := time.Now().Add(discardsLast); time.Now().Before(deadline) && d.next(); {
+	}
+}
+
+// mayDiscard says whether a free segment may be kept out of use for a discard. It may not while free segments are few,
+// or while one of them may hold a block that was freed by mistake.
+func (c *checkpointer) mayDiscard() bool {
+	return !c.room.low() && !c.s.doubts.low.Load() && c.store.Failure() == nil
 }

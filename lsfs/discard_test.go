@@ -2,6 +2,7 @@ package lsfs
 
 import (
 	"math/rand/v2"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -30,14 +31,14 @@ func TestDiscardHoldsNobodyUp(t *testing.T) {
 	var v *Volume
 	var on atomic.Bool
 	var discards atomic.Int64
-	r.cfg.Discard = true
+	r.cfg.Discard, r.cfg.CheckpointInterval = true, 50*time.Millisecond
 	r.cfg.OpenDevice = func(path string) (device.Device, error) {
 		d, err := r.open(path)
 		return discarding{d, func() {
 			if !on.Load() {
 				return
 			}
-			discards.Add(1)
+			defer discards.Add(1)
 			read := make(chan error, 1)
 			go func() { read <- v.Read(t.Context(), 0, make([]byte, dedup.BlockSize)) }()
 			select {
@@ -70,20 +71,18 @@ func TestDiscardHoldsNobodyUp(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	eventually(t, "a freed segment is discarded", func() bool { return discards.Load() > 0 })
 	on.Store(false)
-	if discards.Load() == 0 {
-		t.Error("no freed segment was discarded")
-	}
 	mustCheck(t, s)
 }
 
-// TestDiscardLater: while much is written, segments are discarded only when they have stayed free, or at the end. What
-// is written during such a discard goes elsewhere.
+// TestDiscardLater: segments are discarded only when they have stayed free, or at the end. What is written during a
+// discard goes elsewhere.
 func TestDiscardLater(t *testing.T) {
 	oneClient(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		const blocks, count = 1024, 16
+		const blocks, count, much = 1024, 16, 32 << 20
 		r := newRig(t, 1, 256<<20)
 		var during atomic.Pointer[func()]
 		r.cfg.Discard = true
@@ -117,11 +116,9 @@ func TestDiscardLater(t *testing.T) {
 			}
 			return r.disks["disk0"].Counts(devicetest.Discard)
 		}
-		write(busyBytes)
-		was := rest()
-		write(busyBytes)
-		if n := rest() - was; n != 0 {
-			t.Errorf("%d discards while much is written", n)
+		write(much)
+		if n := rest(); n != 0 {
+			t.Errorf("%d discards of segments that were just freed", n)
 		}
 
 		some := func() { write(1 << 20) }
@@ -134,11 +131,58 @@ func TestDiscardLater(t *testing.T) {
 		mustEqualAs(t, v, want, noise)
 		mustCheck(t, s)
 
-		write(busyBytes)
-		was = rest()
+		write(much)
+		was := rest()
 		mustClose(t, s)
 		if r.disks["disk0"].Counts(devicetest.Discard) == was {
 			t.Error("no segment was discarded at the end")
+		}
+	})
+}
+
+// TestSlowDiscards frees many segments at once on a disk that takes long for each discard. No checkpoint waits for more
+// than one of them, hosts have the disk most of the time, and the disk is told about all segments.
+func TestSlowDiscards(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const blocks, slow = 6000, 100 * time.Millisecond
+		r := newRig(t, 1, 64<<20)
+		var mu sync.Mutex
+		var begun []time.Time
+		r.cfg.Discard = true
+		r.cfg.OpenDevice = func(path string) (device.Device, error) {
+			d, err := r.open(path)
+			return discarding{d, func() {
+				mu.Lock()
+				begun = append(begun, time.Now())
+				mu.Unlock()
+				time.Sleep(slow)
+			}}, err
+		}
+		s := r.start()
+		defer mustClose(t, s)
+		mustCreate(t, s, 1, blocks)
+		c, seq := newClient(t, s), vol.Seq(0)
+		fillNoise(c, &seq, blocks, 1)
+		c.must(&Op{Kind: OpUnmap, Volume: 1, ID: vol.OpID{Epoch: 1, Seq: seq + 1}, Count: blocks})
+		for end := time.Now().Add(4 * s.cfg.CheckpointInterval); time.Now().Before(end); time.Sleep(time.Second) {
+			asked := time.Now()
+			if err := s.checkpoint(); err != nil {
+				t.Fatal(err)
+			}
+			if took := time.Since(asked); took > slow {
+				t.Errorf("a checkpoint took %v", took)
+			}
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		if freed := blocks*dedup.BlockSize/int(s.segs.Bytes) - 1; len(begun) < freed {
+			t.Errorf("%d discards for %d segments", len(begun), freed)
+		}
+		for i := 1; i < len(begun); i++ {
+			if apart := begun[i].Sub(begun[i-1]); apart < 4*slow {
+				t.Fatalf("discard %d began %v after the one before", i, apart)
+			}
 		}
 	})
 }

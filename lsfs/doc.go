@@ -47,6 +47,7 @@
 //	gather.go                    how long a commit waits for more operations
 //	batch.go commit.go task.go movetask.go snapshotrecord.go  how they become a commit
 //	checkpoint.go backlog.go load.go replay.go stored.go  how the state gets to a device and back
+//	checkpointloop.go discard.go  when a checkpoint is taken unasked; discards between checkpoints
 //	fault.go foresee.go ways.go  reading many pages before they are needed; asking for their memory
 //	forecast.go fill.go          whether a replay reads all pages; filling frames and index after a start
 //	throttle.go admit.go reserve.go budget.go  free space, and operations that wait for it; RAM for metadata

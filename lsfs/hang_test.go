@@ -50,12 +50,12 @@ func TestCheckpointHangs(t *testing.T) {
 	mustClose(t, s)
 }
 
-// TestDiscardHangs: a disk hangs while a checkpoint discards free segments. When operations have to wait for the
+// TestDiscardHangs: a disk hangs while it discards a free segment. When operations have to wait for a
 // checkpoint, Pending names the disk.
 func TestDiscardHangs(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, 1, 64<<20)
-	r.cfg.Discard = true
+	r.cfg.Discard, r.cfg.CheckpointInterval = true, 50*time.Millisecond
 	discards, gate := make(chan bool, 1000), make(chan struct{})
 	r.cfg.OpenDevice = func(path string) (device.Device, error) {
 		d, err := r.open(path)

@@ -31,7 +31,7 @@ func Open(ctx context.Context, c Config) (*Store, error) {
 		return nil, fmt.Errorf("open pool %x: record its devices: %w", s.id, err)
 	}
 	s.committing.Go(s.committer)
-	for _, loop := range []func(){func() { s.log.flush.loop(s.stop) }, s.ckpt.writeCuts, s.fillIndex} {
+	for _, loop := range []func(){func() { s.log.flush.loop(s.stop) }, s.ckpt.loop, s.fillIndex} {
 		s.running.Go(loop)
 	}
 	s.rooms().start(s)

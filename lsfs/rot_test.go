@@ -149,7 +149,7 @@ func (r *rotStore) still(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.running.Go(s.committer)
-	s.running.Go(s.ckpt.writeCuts)
+	s.running.Go(s.ckpt.loop)
 }
 
 // clean makes room, as the cleaner does.

@@ -58,7 +58,7 @@ func Salvage(ctx context.Context, c Config, dryRun bool, progress func(SalvagePr
 		return &x.report, nil
 	}
 	s.ckpt.apart.Store(true)
-	for _, loop := range []func(){s.committer, func() { s.log.flush.loop(s.stop) }, s.ckpt.writeCuts} {
+	for _, loop := range []func(){s.committer, func() { s.log.flush.loop(s.stop) }, s.ckpt.loop} {
 		s.running.Go(loop)
 	}
 	if err = newKeeper(s, x).run(ctx, progress); err == nil {

@@ -149,7 +149,7 @@ func (s *Store) assemble(c *Config, present []*disks.Disk, sb *format.Superblock
 	ck.backlog.bytesMax = min(c.CheckpointBytes, max(size/16, 2*int64(sb.SegmentBytes)))
 	ck.backlog.blocksMax = c.CheckpointBytes / dedup.BlockSize
 	ck.s, ck.room, ck.log, ck.supers, ck.stats, ck.store = &s.state, &s.room, &s.log, s.supers, &s.stats, s
-	ck.interval, ck.discards.on = c.CheckpointInterval, c.Discard
+	ck.interval, ck.discards = c.CheckpointInterval, discards{on: c.Discard, segs: s.segs, allowed: ck.mayDiscard}
 	ck.start = make(chan struct{}, 1)
 	ck.buf = device.AlignedBuffer((ck.stagePages() + 2) * format.PageSize)
 	ck.out.init(&s.room, &s.log, streamPages)

@@ -129,22 +129,15 @@ func sized[T any](list []T, n int) []T {
 }
 
 // EndQuarantine frees segments that entered quarantine at a cut before the one that is durable now, and returns their
-// number. With DiscardNow it tells the disks first. It takes the lock itself. It ends when halted returns true: then a
-// count of references was too low, and no segment is reused until all counts are verified.
+// number. It takes the lock itself. It ends when halted returns true: then a count of references was too low, and no
+// segment is reused until all counts are verified.
 //
 // LIVE: neither this checkpoint nor the one before names them, replay from either begins behind them, and no reader
 // uses them.
-func (t *Segments) EndQuarantine(number uint64, when Discarding, halted func() bool) (given int) {
-	part, discard := held, when == DiscardNow
-	if discard {
-		part = discardsAtOnce
-	}
-	for first, more := 0, true; more; first += part {
-		if discard {
-			t.discard(first, first+part, number, halted)
-		}
+func (t *Segments) EndQuarantine(number uint64, halted func() bool) (given int) {
+	for first, more := 0, true; more; first += held {
 		t.mu.Lock()
-		end, halt := min(first+part, len(t.all)), halted()
+		end, halt := min(first+held, len(t.all)), halted()
 		for n := first; n < end && !halt; n++ {
 			seg := &t.all[n]
 			if !seg.endsQuarantine(number) {
@@ -154,9 +147,7 @@ func (t *Segments) EndQuarantine(number uint64, when Discarding, halted func() b
 				format.Invariant("LIVE", "segment %d in quarantine has %d live bytes", n, seg.Used())
 			}
 			t.Release(uint32(n))
-			if when == DiscardLater {
-				seg.owed, t.owing = owedLater, true
-			}
+			seg.owed, t.owing = owedLater, true
 			given++
 		}
 		more = end < len(t.all) && !halt

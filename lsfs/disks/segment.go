@@ -32,7 +32,7 @@ type Segment struct {
 	state   SegmentState
 	bad     bool   // its live data cannot be moved: the cleaner leaves it alone
 	unread  bool   // bad because a read failed: the cleaner tries again
-	owed    owed   // while free: the discard that was put off
+	owed    owed   // while free: its discard
 	live    uint32 // bytes of blocks that are in use
 	pages   uint32 // bytes of pages that the newest checkpoint names
 	written uint64 // mean age of its contents, as the sequence of a commit

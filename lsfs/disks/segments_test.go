@@ -44,7 +44,7 @@ func TestLifeOfASegment(t *testing.T) {
 	if seg.Cleanable(0) || !seg.Returning() {
 		t.Error("an empty segment is to be cleaned")
 	}
-	end := func(number uint64) int { return s.EndQuarantine(number, DiscardNow, func() bool { return halted }) }
+	end := func(number uint64) int { return s.EndQuarantine(number, func() bool { return halted }) }
 	s.Cut(2, false, &root)
 	if end(2) != 0 {
 		t.Error("free although the checkpoint before names it")
@@ -62,8 +62,8 @@ func TestLifeOfASegment(t *testing.T) {
 	if halted = true; end(3) != 0 {
 		t.Error("free although reference counts are in doubt")
 	}
-	if halted = false; end(3) != 1 || m["a"].Counts(3) == 0 {
-		t.Error("not free, or the disk was not told")
+	if halted = false; end(3) != 1 {
+		t.Error("not free")
 	}
 	is(SegmentFree, 0)
 }

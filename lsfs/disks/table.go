@@ -45,7 +45,9 @@ type Segments struct {
 	data    atomic.Int64          // sum of live
 	astray  atomic.Bool           // some segments are of another class than was wanted
 
-	owing bool // some segment may have a discard that was put off; used by EndQuarantine and DiscardIdle only
+	// Of the goroutine that discards (discard.go).
+	owing bool     // some segment may owe a discard
+	due   []uint32 // segments to discard, unless they were used again
 }
 
 // segmentsSpare is the number of segments that can be added, with new disks, while a store is open. For more the store

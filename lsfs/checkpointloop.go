@@ -1,0 +1,62 @@
+package lsfs
+
+import "time"
+
+// loop writes the checkpoints that are cut, and asks for one when the interval is over. Between them it does discards.
+func (c *checkpointer) loop() {
+	tick := time.NewTicker(c.interval)
+	defer tick.Stop()
+	var t ticks
+	for {
+		select {
+		case _, ok := <-c.start:
+			if !ok {
+				c.discards.last()
+				return
+			}
+			c.writeCut()
+		case <-tick.C:
+			if cuts, _ := c.numbers(); t.due(cuts, c.backlog.bytes.Load()) {
+				c.askIfChanged()
+			}
+			c.discards.tick()
+		case <-c.discards.rested:
+			c.discards.step()
+		}
+	}
+}
+
+// askIfChanged asks for a checkpoint that nobody waits for, if it would save anything. While no segment is freed,
+// checkpoints only take space. The length of the log asks for enough of them then.
+func (c *checkpointer) askIfChanged() {
+	if c.changed.Load() && !(c.s.doubts.low.Load() && c.room.short()) {
+		c.askForCut()
+	}
+}
+
+// ticks decides at each end of the interval whether time alone is a reason for a checkpoint. It is while operations
+// are few: a checkpoint costs little then. Under load it would write pages that change again at once, a page or two for
+// each random write. There it waits for the length of the log or the number of dirty pages, which bound the replay, and
+// for ticksMost intervals at most.
+type ticks struct {
+	cuts uint64 // number of the last cut at the last tick
+	log  int64  // bytes of log since that cut
+	n    int    // ticks since that cut
+}
+
+const (
+	// quietBytes is the length of log in an interval up to which operations are few: some hundred small writes.
+	quietBytes = 1 << 20
+	ticksMost  = 10
+)
+
+// due is called at each tick, with the number of the last cut and the bytes of log since then.
+func (t *ticks) due(cuts uint64, log int64) bool {
+	if t.cuts != cuts {
+		t.cuts, t.log, t.n = cuts, 0, 0
+	}
+	since := log - t.log
+	t.log = log
+	t.n++
+	return since < quietBytes || ticksMost <= t.n
+}
