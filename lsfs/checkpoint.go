@@ -32,6 +32,7 @@ type checkpointer struct {
 	stats    *counters
 	store    checkpointStore
 	interval time.Duration // Config.CheckpointInterval
+	damaged  signal        // damages.found
 	discards discards
 
 	backlog backlog

@@ -2,11 +2,19 @@ package lsfs
 
 import "time"
 
-// loop writes the checkpoints that are cut, and asks for one when the interval is over. Between them it does discards.
+// settleParts divides the interval to give the time from damage to its checkpoint, 2 s as a rule. Repairs end
+// meanwhile, and one checkpoint serves all of them.
+const settleParts = 15
+
+// loop writes the checkpoints that are cut, and does discards between them. It asks for one when the interval is over,
+// and soon after damage was found. Until then a start needs the damaged places: a mended page is only in RAM, and the
+// damage around a block may include headers of the log.
 func (c *checkpointer) loop() {
 	tick := time.NewTicker(c.interval)
 	defer tick.Stop()
 	var t ticks
+	var settled <-chan time.Time
+	damaged := c.damaged
 	for {
 		select {
 		case _, ok := <-c.start:
@@ -20,6 +28,11 @@ func (c *checkpointer) loop() {
 				c.askIfChanged()
 			}
 			c.discards.tick()
+		case <-damaged:
+			damaged, settled = nil, time.After(c.interval/settleParts)
+		case <-settled:
+			damaged = c.damaged
+			c.askIfChanged()
 		case <-c.discards.rested:
 			c.discards.step()
 		}

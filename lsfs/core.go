@@ -262,7 +262,7 @@ func (c core) mendPage(id uint32, buf []byte, e format.DirEntry, why error) erro
 		c.pg.Touch(id)
 	}
 	c.mu.Unlock()
-	c.ckpt.changed.Store(true)
+	c.mended()
 	return err
 }
 

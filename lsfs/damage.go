@@ -7,14 +7,15 @@ import (
 	"github.com/twinsan/twinsan/lsfs/disks"
 )
 
-// damages takes reports of damaged blocks and pages. It counts them, tells people, and keeps new writes from referring
-// to a damaged block.
+// damages takes reports of damaged blocks and pages. It counts them, tells people, keeps new writes from referring to
+// a damaged block, and has a checkpoint taken.
 type damages struct {
 	news     news
 	stats    *counters
 	index    *dedup.Index
 	segs     *disks.Segments
 	suspects suspects
+	found    signal // to the goroutine that writes checkpoints
 }
 
 // noDevice stands for the device in an error about metadata that names a place which does not exist.
@@ -31,6 +32,7 @@ func (d *damages) report(e *CorruptError) error {
 		d.suspects.add(e.BID.slot(), e.Fingerprint)
 		d.index.Remove(&e.Fingerprint, e.BID.slot())
 	}
+	d.found.raise()
 	d.news.Error("corrupt data", "device", e.Device, "segment", e.Segment, "bid", e.BID, "err", e)
 	d.news.event(Event{Code: "corrupt", Text: e.Error(), Err: e})
 	return e

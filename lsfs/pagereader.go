@@ -61,13 +61,19 @@ func (p *pageReader) repairPage(buf []byte, addr format.Addr, sum uint32, err er
 	return nil
 }
 
-// rebuilt counts and reports a page that was rebuilt from parity. The next checkpoint writes it to another place.
+// rebuilt counts and reports a page that was rebuilt from parity.
 func (p *pageReader) rebuilt(what string, at format.Addr) {
 	p.damages.stats.damage.rebuilt.Add(1)
 	p.damages.news.event(Event{Code: "page-rebuilt",
 		Text: fmt.Sprintf("%s at segment %d offset %d of %s was made again from parity",
 			what, at.Segment(), at.Offset(), p.segs.Path(at.Segment()))})
+	p.mended()
+}
+
+// mended asks for the checkpoint that writes a repaired page to another place.
+func (p *pageReader) mended() {
 	p.changed.Store(true)
+	p.damages.found.raise()
 }
 
 // pageDisks lets the pager read pages from the devices of the pool.

@@ -260,9 +260,9 @@ func (s *loader) replayCommit(c *format.Commit, progress uint64) error {
 			return err
 		}
 		s.ckpt.backlog.count(r)
-		s.ckpt.changed.Store(true)
 		rest = more
 	}
+	s.ckpt.changed.Store(true)
 	if len(rest) != 0 {
 		return fmt.Errorf("%d bytes behind the records: %w", len(rest), format.ErrInvalid)
 	}

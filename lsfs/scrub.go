@@ -235,8 +235,7 @@ func (k *scrubber) run(ctx context.Context) error {
 	return nil
 }
 
-// secure takes a checkpoint if the pass has repaired anything. Until then a start needs the damaged places: a mended
-// page is only in RAM, and the damage around a block may include the end of the log, which no phase can verify.
+// secure takes a checkpoint if the pass has repaired anything, so that its last repairs are durable when it ends.
 func (k *scrubber) secure() error {
 	k.mu.Lock()
 	repaired := k.state.Current.Repaired

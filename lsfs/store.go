@@ -124,7 +124,7 @@ func (s *Store) assemble(c *Config, present []*disks.Disk, sb *format.Superblock
 	s.commitMax = min(int64(sb.SegmentBytes), OpBytesMax+(1<<20))
 	reserved = s.cfg.reserve(size, s.segs.Count())
 	s.reads = device.NewReadPool(0)
-	s.damages.news, s.damages.stats, s.damages.segs = s.news, &s.stats, s.segs
+	s.damages.news, s.damages.stats, s.damages.segs, s.damages.found = s.news, &s.stats, s.segs, make(signal, 1)
 	s.damages.suspects.blocks = make(map[uint64]dedup.Fingerprint)
 	s.pageReader = pageReader{segs: s.segs, readPool: s.reads, pool: s.id, damages: &s.damages,
 		changed: &s.ckpt.changed}
@@ -150,7 +150,7 @@ func (s *Store) assemble(c *Config, present []*disks.Disk, sb *format.Superblock
 	ck.backlog.blocksMax = c.CheckpointBytes / dedup.BlockSize
 	ck.s, ck.room, ck.log, ck.supers, ck.stats, ck.store = &s.state, &s.room, &s.log, s.supers, &s.stats, s
 	ck.interval, ck.discards = c.CheckpointInterval, discards{on: c.Discard, segs: s.segs, allowed: ck.mayDiscard}
-	ck.start = make(chan struct{}, 1)
+	ck.start, ck.damaged = make(chan struct{}, 1), s.damages.found
 	ck.buf = device.AlignedBuffer((ck.stagePages() + 2) * format.PageSize)
 	ck.out.init(&s.room, &s.log, streamPages)
 	s.shortage.signal = make(signal, 1)

@@ -1,0 +1,62 @@
+package lsfs
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twinsan/twinsan/dedup"
+	"github.com/twinsan/twinsan/lsfs/device/devicetest"
+	"github.com/twinsan/twinsan/lsfs/format"
+	"github.com/twinsan/twinsan/vol"
+)
+
+// TestCheckpointAfterDamage: a host's read meets damage that is wider than what it reads. A few seconds later a start
+// no longer needs the damaged place.
+func TestCheckpointAfterDamage(t *testing.T) {
+	const blocks = 40
+	content := func(i uint64) []byte { return noise(i + 1) }
+	for name, meet := range map[string]func(*testing.T, *rig, *Store){
+		"a block and the header of its commit": func(t *testing.T, r *rig, s *Store) {
+			at := addrOf(t, s, 0)
+			_, off := s.segs.Locate(at - format.PageSize)
+			r.disks["disk0"].Overwrite(off, make([]byte, 2*format.PageSize))
+			var damage *CorruptError
+			if err := s.Volume(1).Read(t.Context(), 0, make([]byte, dedup.BlockSize)); !errors.As(err, &damage) {
+				t.Fatalf("the damaged block: %v", err)
+			}
+			intact, _ := newClient(t, s).reduce(content(0), false)
+			if err := s.Volume(1).Repair(t.Context(), 0, intact); err != nil {
+				t.Fatal(err)
+			}
+		},
+		"a page, and then its parity": func(t *testing.T, r *rig, s *Store) {
+			if err := errors.Join(s.checkpoint(), s.checkpoint()); err != nil {
+				t.Fatal(err)
+			}
+			forgetPages(s)
+			at := s.pg.Entry(s.Volume(1).mapTree.Top).Addr
+			_, off := s.segs.Locate(at)
+			r.disks["disk0"].FlipBit(off, 3)
+			mustRead(t, s.Volume(1), blocks, content)
+			r.spoilParity(s, at)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t, 1, 16<<20)
+				s := r.start()
+				mustCreate(t, s, 1, blocks)
+				fillNoise(newClient(t, s), new(vol.Seq), blocks, 1)
+				meet(t, r, s)
+				time.Sleep(3 * time.Second)
+				after := r.crash(devicetest.CrashOptions{})
+				mustClose(t, s)
+				s = after.start()
+				defer mustClose(t, s)
+				mustRead(t, s.Volume(1), blocks, content)
+			})
+		})
+	}
+}
