@@ -454,8 +454,7 @@ func (k *checker) withoutElder(leaf uint32, page []byte) {
 // devices, and its operations wait.
 func (k *checker) proveBlocks() {
 	k.prover.prove(k.list, func(l *suspect, found uint32, why error) {
-		ce := corruptAt(k.st.segs, "block", l.e.Addr, l.e.Sum, found, why)
-		ce.BID, ce.Fingerprint = l.bid, l.e.Fingerprint
+		ce := corruptBlockOf(k.st.segs, l.bid, &l.e, found, why)
 		if l.e.Lost() {
 			k.r.find(FoundLost, "%v", []any{ce})
 			return

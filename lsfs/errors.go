@@ -78,6 +78,13 @@ func corruptAt(t *disks.Segments, what string, addr format.Addr, expected, found
 	}
 }
 
+// corruptBlockOf describes the damage of a stored block, by its identity.
+func corruptBlockOf(t *disks.Segments, bid BID, e *format.Entry, found uint32, err error) *CorruptError {
+	ce := corruptAt(t, "block", e.Addr, e.Sum, found, err)
+	ce.BID, ce.Fingerprint = bid, e.Fingerprint
+	return ce
+}
+
 // errNoRoom ends the emptying of a segment, or other moves: the remaining blocks are moved another time.
 var errNoRoom = errors.New("no room for the pages that change with the moves")
 

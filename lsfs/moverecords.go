@@ -17,9 +17,7 @@ type flaws struct {
 
 // reportBlock reports a damaged block, which stays where it is.
 func (c *mover) reportBlock(bid BID, e *format.Entry, sum uint32, cause error) {
-	ce := corruptAt(c.segs, "block", e.Addr, e.Sum, sum, cause)
-	ce.BID, ce.Fingerprint = bid, e.Fingerprint
-	_ = c.core.report(ce)
+	_ = c.core.report(corruptBlockOf(c.segs, bid, e, sum, cause))
 	c.flaws.blocks = true
 }
 

@@ -343,8 +343,7 @@ func (rc *readContext) plan(blocks []located) {
 }
 
 func (f *fetcher) corruptBlock(l *located, of origin, sum uint32, err error) *CorruptError {
-	e := corruptAt(f.segs, "block", l.e.Addr, l.e.Sum, sum, err)
-	e.BID, e.Fingerprint = l.bid, l.e.Fingerprint
+	e := corruptBlockOf(f.segs, l.bid, &l.e, sum, err)
 	if of.volume != 0 {
 		e.Volume, e.Block = of.volume, vol.BlockNo(of.first+uint64(l.index))
 	}

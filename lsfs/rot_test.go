@@ -233,30 +233,20 @@ func (r *rotStore) items(n uint32) []item {
 	live := len(list) > 0 && r.segs.At(n).State() == disks.SegmentSealed
 	r.mu.RUnlock()
 	if live {
-		k := &logReader{disk: &r.pageReader, buf: device.AlignedBuffer(int(r.commitMax) + readAhead), ahead: format.PageSize}
-		defer device.FreeAligned(k.buf)
-		var c format.Commit
-		generation := uint64(0)
-		for off := uint32(0); off < r.segs.Bytes; {
-			ok, err := k.header(n, off, &c)
-			if err != nil || !ok || off > 0 && c.Generation != generation {
-				break // or what an earlier use of the segment left
-			}
-			generation = c.Generation
-			all, _, _ := k.records(&c)
-			if pages, ok := parityPages(&c, all[format.CommitHeaderSize:]); ok {
+		for c, k := range commitsOf(r.Store, n) {
+			start := base + int64(c.Offset)
+			all, _, _ := k.records(c)
+			if pages, ok := parityPages(c, all[format.CommitHeaderSize:]); ok {
 				// All of it is needed, pages of before too: parity makes the others from them.
 				for i := range pages {
-					at := base + int64(off) + int64(i)*format.PageSize
+					at := start + int64(i)*format.PageSize
 					if !slices.ContainsFunc(list, func(x item) bool { return x.off <= at && at < x.end }) {
 						list = append(list, item{off: at, end: at + format.PageSize, commit: true})
 					}
 				}
 			} else {
-				list = append(list, item{off: base + int64(off),
-					end: base + int64(off) + format.CommitHeaderSize + int64(c.RecordBytes), commit: true})
+				list = append(list, item{off: start, end: start + format.CommitHeaderSize + int64(c.RecordBytes), commit: true})
 			}
-			off += c.Total
 		}
 	}
 	slices.SortFunc(list, func(a, b item) int { return cmp.Compare(a.off, b.off) })

@@ -633,17 +633,7 @@ func TestRemnantIsOverwritten(t *testing.T) {
 			write()
 			continue
 		}
-		n := at.Segment()
-		k.n = 0
-		var head format.Commit
-		for off := uint32(0); ; off += head.Total {
-			if ok, err := k.header(n, off, &head); !ok || err != nil {
-				t.Fatalf("no commit at %d of segment %d: %v", off, n, err)
-			}
-			if at.Offset() < off+head.Total {
-				break
-			}
-		}
+		n, head := at.Segment(), commitAt(t, s, at)
 		d, off := s.segs.Locate(format.MakeAddr(n, head.Offset+format.CommitHeaderSize))
 		r.disks[d.Path()].FlipBit(off, 5)
 		k.n, vague = 0, vague[:0]

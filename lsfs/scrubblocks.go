@@ -138,9 +138,7 @@ func (k *blockScrub) storeWell(ctx context.Context, list []suspect) error {
 // of the stored bytes.
 func (k *blockScrub) mend(ctx context.Context, l *suspect, found uint32, why error) {
 	if !errors.Is(why, errLost) { // a block that was lost before says nothing about the device
-		ce := corruptAt(k.segs, "block", l.e.Addr, l.e.Sum, found, why)
-		ce.BID, ce.Fingerprint = l.bid, l.e.Fingerprint
-		_ = k.core.report(ce)
+		_ = k.core.report(corruptBlockOf(k.segs, l.bid, &l.e, found, why))
 	}
 	switch err := k.replace(ctx, l, nil); {
 	case err == nil:

@@ -3,6 +3,7 @@ package lsfs
 import (
 	"bytes"
 	"context"
+	"iter"
 	"testing"
 
 	"github.com/twinsan/twinsan/dedup"
@@ -22,16 +23,38 @@ func addrOf(t *testing.T, s *Store, no vol.BlockNo) format.Addr {
 	return l.e.Addr
 }
 
+// commitsOf visits the headers of the commits in a segment, each with a reader for its records. It ends at a damaged
+// header, or at what an earlier use of the segment left.
+func commitsOf(s *Store, n uint32) iter.Seq2[*format.Commit, *logReader] {
+	return func(yield func(*format.Commit, *logReader) bool) {
+		k := core{s}.reader(format.PageSize)
+		defer device.FreeAligned(k.buf)
+		var c format.Commit
+		for off := uint32(0); off < s.segs.Bytes; off += c.Total {
+			generation := c.Generation
+			if ok, _ := k.header(n, off, &c); !ok || off > 0 && c.Generation != generation || !yield(&c, k) {
+				return
+			}
+		}
+	}
+}
+
+// commitAt returns the header of the commit that has an address.
+func commitAt(tb testing.TB, s *Store, a format.Addr) format.Commit {
+	tb.Helper()
+	for c := range commitsOf(s, a.Segment()) {
+		if a.Offset() < c.Offset+c.Total {
+			return *c
+		}
+	}
+	tb.Fatalf("no commit at %d of segment %d", a.Offset(), a.Segment())
+	return format.Commit{}
+}
+
 // lastCommit returns the header of the last commit in a segment.
 func lastCommit(s *Store, n uint32) (last format.Commit) {
-	k := core{s}.reader(format.PageSize)
-	defer device.FreeAligned(k.buf)
-	var c format.Commit
-	for off := uint32(0); off < s.segs.Bytes; off += c.Total {
-		if ok, _ := k.header(n, off, &c); !ok {
-			break
-		}
-		last = c
+	for c := range commitsOf(s, n) {
+		last = *c
 	}
 	return last
 }

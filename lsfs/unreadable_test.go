@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"github.com/twinsan/twinsan/dedup"
-	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
 	"github.com/twinsan/twinsan/lsfs/format"
 	"github.com/twinsan/twinsan/lsfs/pages"
@@ -203,17 +202,7 @@ func (r *rig) spoilPage(s *Store, id uint32) {
 
 // spoilParity damages the parity of the commit that has a page.
 func (r *rig) spoilParity(s *Store, a format.Addr) {
-	k := &logReader{disk: &s.pageReader, buf: device.AlignedBuffer(int(s.commitMax) + readAhead), ahead: format.PageSize}
-	defer device.FreeAligned(k.buf)
-	var c format.Commit
-	for at := uint32(0); ; at += c.Total {
-		if ok, err := k.header(a.Segment(), at, &c); !ok || err != nil {
-			r.tb.Fatalf("no commit at %d of segment %d: %v", at, a.Segment(), err)
-		}
-		if a.Offset() < at+c.Total {
-			break
-		}
-	}
+	c := commitAt(r.tb, s, a)
 	d, off := s.segs.Locate(format.MakeAddr(c.Segment, c.Offset+c.Total-format.PageSize))
 	r.disks[d.Path()].FlipBit(off+format.PageSize/2, int64(a>>12)%64)
 }

@@ -238,8 +238,7 @@ func TestCloneWaitsAtReplica(t *testing.T) {
 		t.Run(fmt.Sprint("source changes ", changes), func(t *testing.T) {
 			b := newBench(t)
 			a, c := b.pair(4 << 20)
-			b.createAs(2, 4<<20, 1)
-			b.inSyncAs(2, 1, 2)
+			b.mirror(a, 2, 4<<20)
 			a.writeTo(t, 2, 0, pattern(1, 1<<20))
 			a.write(t, 0, pattern(2, 4096))
 			epoch, v := b.record().Epoch, c.Volume(1)

@@ -430,15 +430,20 @@ func (b *bench) stop(id NodeID, n *testNode) {
 // pairBy starts two nodes with one volume, owned by the first and in sync on both. The owner knows that.
 func (b *bench) pairBy(start func(NodeID) *testNode, size uint64) (a, c *testNode) {
 	a, c = start(1), start(2)
-	b.create(size, 1)
-	b.inSync(1, 2)
+	b.mirror(a, 1, size)
+	return a, c
+}
+
+// mirror creates a volume on node 1, and waits until that node knows that node 2 is in sync.
+func (b *bench) mirror(owner *testNode, id vol.ID, size uint64) {
+	b.createAs(id, size, 1)
+	b.inSyncAs(id, 1, 2)
 	eventually(b.t, "the owner knows it", func() bool {
-		v := a.Volume(1)
+		v := owner.Volume(id)
 		v.mu.Lock()
 		defer v.mu.Unlock()
 		return v.g.Record().Has(2) && v.g.Undecided() == nil
 	})
-	return a, c
 }
 
 // pair is pairBy on new pools.

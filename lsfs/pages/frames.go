@@ -134,6 +134,9 @@ const searchSteps = 4096
 
 // sweep moves the hand to a page that may be evicted and was not used since the hand passed it last. If all pages on
 // its way were used, it returns the first that may be evicted; 0: there is none.
+//
+// Keeping pages of maps longer than those of identities was tried and lost: random writes read a tenth fewer pages,
+// but fewer duplicates are found.
 func (pg *Pager) sweep() (id uint32) {
 	total := uint32(len(pg.slabs)) * slabFrames
 	for range searchSteps {
