@@ -47,6 +47,7 @@ type cleaner struct {
 type cleanStore interface {
 	levels() levels
 	roomToClean(n uint32) bool
+	roomForBlocks(pages int64) bool
 	movedPages(live int64) int64
 	reclaimable() bool
 	Room() Room
@@ -322,15 +323,17 @@ func (c *cleaner) victim(need bool) (n uint32, ok bool) {
 	return n, ok
 }
 
-// choose lists the best victims.
+// choose lists the best victims. While no block can be moved it lists only segments without blocks: cleaning those is
+// the way to make that room.
 func (c *cleaner) choose(need bool, done uint64) {
 	if cap(c.choice) != victimsMax {
 		c.choice = make([]victim, 0, victimsMax)
 	}
 	c.choice = c.choice[:0]
 	size, clock := float64(c.segs.Bytes), float64(c.store.clock())
+	blocks := c.store.roomForBlocks(0)
 	for n, seg := range c.segs.Scan() {
-		if !seg.Cleanable(done) {
+		if !seg.Cleanable(done) || !blocks && seg.Live() > 0 {
 			continue
 		}
 		used := c.moveCost(seg) / size

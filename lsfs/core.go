@@ -436,5 +436,10 @@ func (c core) roomToClean(n uint32) bool {
 		// cleanSegments stay free as a whole: after a crash, log and checkpoint each begin a new one.
 		return pages+c.unwritten()+cleanSegments*int64(c.segs.Bytes) <= c.unused()+c.rests[streamPages].Load()
 	}
+	return c.roomForBlocks(pages)
+}
+
+// roomForBlocks says whether there is room to move the first blocks of a segment, and so many bytes of pages.
+func (c core) roomForBlocks(pages int64) bool {
 	return c.fitsMoves(movesLeast, int(pages)+c.opening(streamCold))
 }

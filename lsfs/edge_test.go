@@ -107,8 +107,9 @@ func takeFree(s *Store, left int32) {
 }
 
 // corner brings about the hardest start for the cleaner: the identities of a segment's blocks are on many pages, all
-// garbage lies between blocks and none between pages, and only so many segments are free.
-func (e *edge) corner(free int32) {
+// garbage lies between blocks and none between pages, and only so many segments are free. Further steps run right
+// before the other free segments are taken away.
+func (e *edge) corner(free int32, steps ...func()) {
 	for range 30 {
 		e.queueOverwrites(256, 1)
 		e.mustCommit()
@@ -124,7 +125,37 @@ func (e *edge) corner(free int32) {
 		e.t.Fatal(err)
 	}
 	e.rest()
+	for _, step := range steps {
+		step()
+		e.rest()
+	}
 	takeFree(e.Store, free)
+}
+
+// thinOut unmaps all but two blocks of one segment.
+func (e *edge) thinOut() {
+	var list []vol.BlockNo
+	n := addrOf(e.t, e.Store, 0).Segment()
+	for no := range vol.BlockNo(e.used) {
+		if addrOf(e.t, e.Store, no).Segment() == n {
+			list = append(list, no)
+		}
+	}
+	for _, no := range list[min(2, len(list)):] {
+		e.seq++
+		e.client.must(&Op{Kind: OpUnmap, Volume: 1, ID: vol.OpID{Epoch: 1, Seq: e.seq}, Start: no, Count: 1})
+	}
+}
+
+// halvePages has every second page written anew, which leaves garbage between the others.
+func (e *edge) halvePages() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for id := uint32(1); id < e.pg.End(); id += 2 {
+		if e.pg.Resident(id) {
+			e.pg.Touch(id)
+		}
+	}
 }
 
 // TestCheckpointFits: in a pool that is as full as it gets, whose snapshots come and go while all of it is
@@ -186,6 +217,17 @@ func TestCleanerInReserve(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestCleanerBeginsWithPages: the best segment to clean has blocks, and there is no room to move any. The cleaner makes
+// that room out of segments with pages. A segment whose cleaning was cut short by want of room leads to this.
+func TestCleanerBeginsWithPages(t *testing.T) {
+	oneClient(t)
+	t.Parallel()
+	e := newEdge(t, 480, 0.95)
+	e.corner(moveSegments, e.thinOut, e.halvePages)
+	e.queueOverwrites(32, 1)
+	e.mustCommit()
 }
 
 // TestCleanerGivesUp: writes fail, and do not wait for ever, when cleaning frees too little.
