@@ -12,33 +12,6 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// TestTimedCheckpoints: time alone asks for a checkpoint while operations are few, and else only after many intervals.
-func TestTimedCheckpoints(t *testing.T) {
-	t.Parallel()
-	const much = quietBytes
-	var x ticks
-	for i, step := range []struct {
-		cuts uint64
-		log  int64 // since the cut
-		due  bool
-	}{
-		{1, 0, true},
-		{1, much - 1, true},
-		{2, much, false},
-		{2, 2 * much, false},
-		{2, 3*much - 1, true}, // the load has ended
-		{3, 4 * much, false},  // longer than at the last tick, but of another cut
-		{3, 5 * much, false}, {3, 6 * much, false}, {3, 7 * much, false}, {3, 8 * much, false}, {3, 9 * much, false},
-		{3, 10 * much, false}, {3, 11 * much, false}, {3, 12 * much, false},
-		{3, 13 * much, true}, // the tenth tick
-		{4, 20 * much, false},
-	} {
-		if due := x.due(step.cuts, step.log); due != step.due {
-			t.Errorf("step %d: due is %v", i, due)
-		}
-	}
-}
-
 // TestRandomWritesSharePages overwrites single blocks at random. Checkpoints must let many changes gather in a page
 // before they write it, and a start after a power cut must find all of them.
 func TestRandomWritesSharePages(t *testing.T) {

@@ -25,24 +25,24 @@ func (c *checkpointer) loop() {
 			c.writeCut()
 		case <-tick.C:
 			if cuts, _ := c.numbers(); t.due(cuts, c.backlog.bytes.Load()) {
-				c.askIfChanged()
+				c.askIfUseful()
 			}
 			c.discards.tick()
 		case <-damaged:
 			damaged, settled = nil, time.After(c.interval/settleParts)
 		case <-settled:
 			damaged = c.damaged
-			c.askIfChanged()
+			c.askIfUseful()
 		case <-c.discards.rested:
 			c.discards.step()
 		}
 	}
 }
 
-// askIfChanged asks for a checkpoint that nobody waits for, if it would save anything. While no segment is freed,
-// checkpoints only take space. The length of the log asks for enough of them then.
-func (c *checkpointer) askIfChanged() {
-	if c.changed.Load() && !(c.s.doubts.low.Load() && c.room.short()) {
+// askIfUseful asks for a checkpoint that nobody waits for, if it would save or free anything. While no segment is
+// freed, checkpoints only take space. The length of the log asks for enough of them then.
+func (c *checkpointer) askIfUseful() {
+	if c.changed.Load() && !(c.s.doubts.low.Load() && c.room.short()) || c.room.reclaimable() {
 		c.askForCut()
 	}
 }
