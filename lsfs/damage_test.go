@@ -1,6 +1,7 @@
 package lsfs
 
 import (
+	"context"
 	"errors"
 	"testing"
 	"testing/synctest"
@@ -12,11 +13,24 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// TestCheckpointAfterDamage: a host's read meets damage that is wider than what it reads. A few seconds later a start
-// no longer needs the damaged place.
+// TestCheckpointAfterDamage: a read meets damage that is wider than what it reads. A few seconds later a start no
+// longer needs the damaged place.
 func TestCheckpointAfterDamage(t *testing.T) {
 	const blocks = 40
 	content := func(i uint64) []byte { return noise(i + 1) }
+	page := func(read func(*testing.T, *Store)) func(*testing.T, *rig, *Store) {
+		return func(t *testing.T, r *rig, s *Store) {
+			if err := errors.Join(s.checkpoint(), s.checkpoint()); err != nil {
+				t.Fatal(err)
+			}
+			forgetPages(s)
+			at := s.pg.Entry(s.Volume(1).mapTree.Top).Addr
+			_, off := s.segs.Locate(at)
+			r.disks["disk0"].FlipBit(off, 3)
+			read(t, s)
+			r.spoilParity(s, at)
+		}
+	}
 	for name, meet := range map[string]func(*testing.T, *rig, *Store){
 		"a block and the header of its commit": func(t *testing.T, r *rig, s *Store) {
 			at := addrOf(t, s, 0)
@@ -31,17 +45,13 @@ func TestCheckpointAfterDamage(t *testing.T) {
 				t.Fatal(err)
 			}
 		},
-		"a page, and then its parity": func(t *testing.T, r *rig, s *Store) {
-			if err := errors.Join(s.checkpoint(), s.checkpoint()); err != nil {
+		"a page, and then its parity": page(func(t *testing.T, s *Store) { mustRead(t, s.Volume(1), blocks, content) }),
+		"the same in a walk of the maps": page(func(t *testing.T, s *Store) {
+			unhurried := func(context.Context, int, time.Duration) error { return nil }
+			if err := (core{s}).eachMapLeaf(t.Context(), unhurried, func(vol.ID, uint64, uint32, []byte) {}); err != nil {
 				t.Fatal(err)
 			}
-			forgetPages(s)
-			at := s.pg.Entry(s.Volume(1).mapTree.Top).Addr
-			_, off := s.segs.Locate(at)
-			r.disks["disk0"].FlipBit(off, 3)
-			mustRead(t, s.Volume(1), blocks, content)
-			r.spoilParity(s, at)
-		},
+		}),
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -192,6 +192,7 @@ type walkedPage struct {
 	buf     []byte          // aligned
 	loaded  format.DirEntry // of the page in buf
 	missing format.DirEntry // of the page that content did not find
+	id      uint32          // of that page
 }
 
 // content returns the content of a page from RAM or from buf. If it returns nil, the caller calls unlockAndRead and
@@ -200,13 +201,14 @@ func (p *walkedPage) content(pg *pages.Pager, id uint32) []byte {
 	if data := pg.Data(id); data != nil {
 		return data
 	}
-	if p.missing = pg.Entry(id); p.missing.Addr != 0 && p.loaded == p.missing {
+	if p.id, p.missing = id, pg.Entry(id); p.missing.Addr != 0 && p.loaded == p.missing {
 		return p.buf
 	}
 	return nil
 }
 
-// unlockAndRead releases the read lock under which content missed a page, and reads that page.
+// unlockAndRead releases the read lock under which content missed a page, and reads that page. A damaged page is
+// mended instead, which makes it resident.
 func (p *walkedPage) unlockAndRead(s *Store) error {
 	e := p.missing
 	if !s.segs.Valid(e.Addr, format.PageSize) {
@@ -217,12 +219,9 @@ func (p *walkedPage) unlockAndRead(s *Store) error {
 	s.mu.RUnlock()
 	defer s.segs.LetGo(e.Addr)
 	p.loaded = format.DirEntry{}
-	err := s.readPage(p.buf, e)
-	if err != nil {
-		err = s.repairPage(p.buf, e.Addr, e.Sum, err)
+	if err := s.readPage(p.buf, e); err != nil {
+		return core{s}.mendPage(p.id, p.buf, e, err)
 	}
-	if err == nil {
-		p.loaded = e
-	}
-	return err
+	p.loaded = e
+	return nil
 }
