@@ -15,12 +15,14 @@ type Report struct {
 	Volumes, Pages, Identities, Mapped uint64 // counted
 	Snapshots                          uint64
 	Blocks                             uint64 // stored blocks whose checksum was verified
-	// Problems lists what is wrong, at most ProblemsMax findings; Count is the number of all.
+	// Problems lists what is wrong, at most ProblemsMax findings of each kind; Count is the number of all.
 	Problems []Finding
 	Count    int
+
+	ofKind map[FindingKind]int
 }
 
-// ProblemsMax bounds the list of a Report.
+// ProblemsMax bounds the list of a Report for each kind apart: many wrong counters must not hide a lost block.
 const ProblemsMax = 100
 
 // OK says whether nothing is wrong.
@@ -69,7 +71,7 @@ func (r *Report) damage(text string, args ...any)  { r.find(FoundDamage, text, a
 
 func (r *Report) find(kind FindingKind, text string, args []any) {
 	r.Count++
-	if len(r.Problems) < ProblemsMax {
+	if r.ofKind[kind]++; r.ofKind[kind] <= ProblemsMax {
 		r.Problems = append(r.Problems, Finding{kind, fmt.Sprintf(text, args...)})
 	}
 }
@@ -137,8 +139,8 @@ type checker struct {
 }
 
 func newChecker(c checkStore, st *resting) *checker {
-	return &checker{core: c, st: st, r: &Report{}, under: make(map[uint32]uint64), parents: make([]uint32, st.ids),
-		seen: make([]uint64, (st.ids+63)/64), live: make([]uint32, st.segs.Count()),
+	return &checker{core: c, st: st, r: &Report{ofKind: make(map[FindingKind]int)}, under: make(map[uint32]uint64),
+		parents: make([]uint32, st.ids), seen: make([]uint64, (st.ids+63)/64), live: make([]uint32, st.segs.Count()),
 		pages: make([]uint32, st.segs.Count())}
 }
 

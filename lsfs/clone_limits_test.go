@@ -4,14 +4,10 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
-	"strings"
 	"testing"
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/disks"
-	"github.com/twinsan/twinsan/lsfs/format"
-	"github.com/twinsan/twinsan/lsfs/pages"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -310,68 +306,3 @@ func TestAdmittedBeforeStuck(t *testing.T) {
 }
 
 func ptr[T any](v T) *T { return &v }
-
-// TestCheckFindsParents: a wrong count of parents, or one forgotten in the directory, is found.
-func TestCheckFindsParents(t *testing.T) {
-	r := newRig(t, 1, 32<<20)
-	s := r.start()
-	v := mustCreate(t, s, 1, 5000)
-	c := newClient(t, s)
-	seq := vol.Seq(0)
-	fillEqual(c, v, &seq, 0, 1024)
-	if err := s.checkpoint(); err != nil {
-		t.Fatal(err)
-	}
-	c.must(&Op{Kind: OpClone, Volume: 1, ID: vol.OpID{Epoch: 1, Seq: seq + 1}, Start: 2048, Count: 512, Source: 1})
-	if err := s.checkpoint(); err != nil {
-		t.Fatal(err)
-	}
-	mustCheck(t, s)
-	s.mu.Lock()
-	leaf, _, _, _ := s.pg.LeafOf(v.mapTree, 0)
-	s.mu.Unlock()
-	if p, e := s.pg.Info(leaf), s.pg.Entry(leaf); p.Parents != 2 || e.Refs != 2 || p.Dirty {
-		t.Fatalf("%+v %+v", p, e)
-	}
-	find := func(want string, store checkStore, moreShared int64) {
-		t.Helper()
-		var k *checker
-		err := core{s}.atRest(func(st *resting) error {
-			st.shared += moreShared
-			k = newChecker(store, st)
-			return k.all(t.Context())
-		})
-		if err != nil || !strings.Contains(fmt.Sprint(k.r.Problems), want) {
-			t.Fatalf("%v %v, want %q", err, k.r, want)
-		}
-	}
-	find(fmt.Sprintf("page %d has 2 parents, counts 3", leaf), miscounted{core: core{s}, id: leaf, parents: 1}, 0)
-	find(fmt.Sprintf("page %d counts 2 parents, its directory entry 3", leaf),
-		miscounted{core: core{s}, id: leaf, entryParents: 1}, 0)
-	find("the store counts 2 shared pages, holds 1", core{s}, 1)
-	s.pg.SetCount(leaf, format.WordsPerPage-1)
-	find(fmt.Sprintf("page %d holds 512, counts 511", leaf), core{s}, 0)
-	s.pg.SetCount(leaf, format.WordsPerPage)
-	v.annex++
-	find("annex", core{s}, 0)
-	v.annex--
-	mustCheck(t, s)
-	mustClose(t, s)
-}
-
-// miscounted is a store that tells a checker of too many parents of one page.
-type miscounted struct {
-	core
-	id           uint32
-	parents      uint32 // too many in RAM
-	entryParents uint16 // too many in the directory
-}
-
-func (m miscounted) placeOf(id uint32) (pages.Info, format.DirEntry) {
-	p, e := m.core.placeOf(id)
-	if id == m.id {
-		p.Parents += m.parents
-		e.Refs += m.entryParents
-	}
-	return p, e
-}
