@@ -28,10 +28,10 @@ func (c *checkpointer) loop() {
 				c.askIfUseful()
 			}
 			c.discards.tick()
+			damaged = c.damaged // a disk that fails everywhere costs one more checkpoint for each interval
 		case <-damaged:
 			damaged, settled = nil, time.After(c.interval/settleParts)
 		case <-settled:
-			damaged = c.damaged
 			c.askIfUseful()
 		case <-c.discards.rested:
 			c.discards.step()

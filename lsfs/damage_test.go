@@ -70,3 +70,27 @@ func TestCheckpointAfterDamage(t *testing.T) {
 		})
 	}
 }
+
+// TestDamageEverywhere: a host that writes much meets damage each second. That costs a checkpoint for each interval.
+func TestDamageEverywhere(t *testing.T) {
+	oneClient(t)
+	synctest.Test(t, func(t *testing.T) {
+		const blocks, intervals = 16, 3
+		r := newRig(t, 1, 256<<20)
+		s := r.start()
+		defer mustClose(t, s)
+		mustCreate(t, s, 1, blocks)
+		c, seq := newClient(t, s), vol.Seq(0)
+		for end := time.Now().Add(intervals * s.cfg.CheckpointInterval); time.Now().Before(end); time.Sleep(time.Second) {
+			fillNoise(c, &seq, blocks, uint64(seq)*blocks+1)
+			_, off := s.segs.Locate(addrOf(t, s, 0))
+			r.disks["disk0"].FlipBit(off, 3)
+			if err := s.Volume(1).Read(t.Context(), 0, make([]byte, dedup.BlockSize)); err == nil {
+				t.Fatal("the damage is not met")
+			}
+		}
+		if n := s.Checkpoints(); n != intervals {
+			t.Errorf("%d checkpoints in %d intervals", n, intervals)
+		}
+	})
+}
