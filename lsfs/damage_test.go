@@ -1,6 +1,7 @@
 package lsfs
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"testing"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"github.com/twinsan/twinsan/dedup"
+	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
 	"github.com/twinsan/twinsan/lsfs/format"
 	"github.com/twinsan/twinsan/vol"
@@ -91,6 +93,42 @@ func TestDamageEverywhere(t *testing.T) {
 		}
 		if n := s.Checkpoints(); n != intervals {
 			t.Errorf("%d checkpoints in %d intervals", n, intervals)
+		}
+	})
+}
+
+// TestBadSectorInLongRead: one I/O reads many blocks and the gaps between them, and fails as a whole for a bad sector.
+// Only the blocks on that sector count as damaged. When these are repaired, the read succeeds.
+func TestBadSectorInLongRead(t *testing.T) {
+	eachSeed(t, 40, func(t *testing.T, seed uint64) {
+		rng := testRand(seed)
+		r, s, intact := mixedPool(t, seed, rng)
+		defer mustClose(t, s)
+		bad := addrOf(t, s, vol.BlockNo(rng.IntN(mixedBlocks))) &^ (format.PageSize - 1)
+		if rng.IntN(2) == 0 {
+			bad = format.MakeAddr(bad.Segment(), commitAt(t, s, bad).Offset)
+		}
+		_, off := s.segs.Locate(bad)
+		r.disks["disk0"].FailRange(devicetest.Read, off, off+format.PageSize, nil)
+		got := device.AlignedBuffer(mixedBlocks * dedup.BlockSize)
+		defer device.FreeAligned(got)
+		for range mixedBlocks {
+			var damage *CorruptError
+			if err := s.Volume(1).Read(t.Context(), 0, got); !errors.As(err, &damage) {
+				break
+			}
+			l, err := core{s}.blockAt(1, damage.Block)
+			if err != nil || bad+format.PageSize <= l.e.Addr || l.e.Addr+format.Addr(l.e.Len) <= bad {
+				t.Fatalf("the sector at %x is bad, and the read says: %v (%v)", bad, damage, err)
+			}
+			if err := s.Volume(1).Repair(t.Context(), damage.Block, intact[damage.Fingerprint]); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for i := range uint64(mixedBlocks) {
+			if !bytes.Equal(got[i*dedup.BlockSize:][:dedup.BlockSize], mixedBlock(i)) {
+				t.Fatalf("block %d is not what was written", i)
+			}
 		}
 	})
 }

@@ -2,6 +2,7 @@ package lsfs
 
 import (
 	"github.com/twinsan/twinsan/dedup"
+	"github.com/twinsan/twinsan/lsfs/format"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -97,6 +98,10 @@ func (f *fetcher) fetch(rc *readContext, of origin, blocks []located,
 	var failed error
 	for i := range blocks {
 		l := &blocks[i]
+		why := readErr
+		if why != nil && failed == nil && len(blocks) > 1 {
+			why = f.readAlone(rc, l, why)
+		}
 		stored := rc.stored(l)
 		// CHECKED: no byte leaves the store without its checksum verified.
 		sum := dedup.Sum(stored)
@@ -119,8 +124,27 @@ func (f *fetcher) fetch(rc *readContext, of origin, blocks []located,
 			continue
 		}
 		if failed == nil {
-			failed = f.damages.report(f.corruptBlock(l, of, sum, readErr))
+			failed = f.damages.report(f.corruptBlock(l, of, sum, why))
 		}
 	}
 	return failed
+}
+
+// readAlone reads a block again, to the same place in the buffer, if the failure of its batch has left it wrong. An I/O
+// fails as a whole, though its bad sector may belong to another block or to a gap. readAlone returns the block's own
+// error. Callers stop at the first one: a device may take seconds to report each.
+func (f *fetcher) readAlone(rc *readContext, l *located, failed error) error {
+	if rc.ahead {
+		return failed
+	}
+	stored := rc.stored(l)
+	if dedup.Sum(stored) == l.e.Sum {
+		return nil
+	}
+	from, to := l.pages()
+	if !l.direct {
+		stored = rc.buf[l.at&^(format.PageSize-1):][:to-from]
+	}
+	d, off := f.segs.Locate(format.MakeAddr(l.e.Addr.Segment(), uint32(from)))
+	return f.reads.ReadAt(d, stored, off)
 }

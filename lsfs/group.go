@@ -51,7 +51,11 @@ func (f *fetcher) fetchGroups(rc *readContext, of origin, blocks []located,
 			for k < len(part) && sameGroup(&part[k].e, &part[0].e) {
 				k++
 			}
-			if err := f.openFor(rc, of, part[:k], readErr, use); failed == nil {
+			why := readErr
+			if why != nil && failed == nil && k < n {
+				why = f.readAlone(rc, &part[0], why)
+			}
+			if err := f.openFor(rc, of, part[:k], why, use); failed == nil {
 				failed = err
 			}
 			part = part[k:]

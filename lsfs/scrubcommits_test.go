@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"iter"
+	"math/rand/v2"
 	"testing"
 
 	"github.com/twinsan/twinsan/dedup"
@@ -126,33 +127,41 @@ func TestLastCommitDamaged(t *testing.T) {
 	}
 }
 
+const mixedBlocks = 600
+
+func mixedBlock(i uint64) []byte { return rotBlock(i + 1) }
+
+// mixedPool has a volume whose blocks are stored in all forms, and with even seeds in groups too. intact has a copy of
+// each block.
+func mixedPool(t *testing.T, seed uint64, rng *rand.Rand) (r *rig, s *Store, intact map[dedup.Fingerprint]dedup.Block) {
+	r = newRig(t, seed, 24<<20)
+	r.opts = func(c *Config) { c.ScrubInterval = -1 }
+	r.configure()
+	if seed%2 == 0 {
+		r.cold = &coldStores{}
+	}
+	s, intact = r.start(), map[dedup.Fingerprint]dedup.Block{}
+	mustCreate(t, s, 1, mixedBlocks)
+	c := newClient(t, s)
+	for at, seq := uint64(0), vol.Seq(1); at < mixedBlocks; seq++ {
+		var data []byte
+		for i := range min(1+rng.Uint64N(24), mixedBlocks-at) {
+			b, _ := c.reduce(mixedBlock(at+i), false)
+			intact[b.Fingerprint], data = b, append(data, mixedBlock(at+i)...)
+		}
+		c.must(c.write(1, seq, vol.BlockNo(at), data))
+		at += uint64(len(data) / dedup.BlockSize)
+	}
+	chill(s, rng.IntN(6), false)
+	return r, s, intact
+}
+
 // TestBadStretch spoils many sectors side by side, with headers, records, blocks or pages: they cannot be read, or hold
 // garbage. A scrub repairs all of it, and the pool is whole after a power cut right behind that scrub.
 func TestBadStretch(t *testing.T) {
 	eachSeed(t, 30, func(t *testing.T, seed uint64) {
-		const blocks = 600
 		rng := testRand(seed)
-		r := newRig(t, seed, 24<<20)
-		r.opts = func(c *Config) { c.ScrubInterval = -1 }
-		r.configure()
-		if seed%2 == 0 {
-			r.cold = &coldStores{}
-		}
-		s := r.start()
-		mustCreate(t, s, 1, blocks)
-		c := newClient(t, s)
-		content := func(i uint64) []byte { return rotBlock(i + 1) }
-		intact := map[dedup.Fingerprint]dedup.Block{}
-		for at, seq := uint64(0), vol.Seq(1); at < blocks; seq++ {
-			var data []byte
-			for i := range min(1+rng.Uint64N(24), blocks-at) {
-				b, _ := c.reduce(content(at+i), false)
-				intact[b.Fingerprint], data = b, append(data, content(at+i)...)
-			}
-			c.must(c.write(1, seq, vol.BlockNo(at), data))
-			at += uint64(len(data) / dedup.BlockSize)
-		}
-		chill(s, rng.IntN(6), false)
+		r, s, intact := mixedPool(t, seed, rng)
 		var pages []format.Addr // all are in RAM too
 		if rng.IntN(2) == 0 {   // else a start needs the spoilt log
 			if err := s.checkpoint(); err != nil {
@@ -165,7 +174,7 @@ func TestBadStretch(t *testing.T) {
 		})
 
 		// The stretch has a live block or page, and ends before the part of the segment that is not written yet.
-		hit := addrOf(t, s, vol.BlockNo(rng.IntN(blocks)))
+		hit := addrOf(t, s, vol.BlockNo(rng.IntN(mixedBlocks)))
 		if len(pages) > 0 && rng.IntN(2) == 0 {
 			hit = pages[rng.IntN(len(pages))]
 		}
@@ -188,7 +197,7 @@ func TestBadStretch(t *testing.T) {
 		}
 		mustClose(t, s)
 		s = after.start()
-		mustRead(t, s.Volume(1), blocks, content)
+		mustRead(t, s.Volume(1), mixedBlocks, mixedBlock)
 		mustCheck(t, s)
 		mustClose(t, s)
 	})
