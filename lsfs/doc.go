@@ -64,7 +64,7 @@
 //
 //	cleaner.go stall.go          choosing segments with garbage; deciding that the pool is full
 //	emptying.go mover.go         moving all live data out of a segment
-//	segmentread.go               reading a whole segment, around its bad sectors
+//	segmentread.go               reading a segment, around its bad sectors
 //	cold.go recompress.go        compressing cold blocks anew, eight at a time
 //	tier.go drain.go             blocks that move between classes of devices, or leave a device
 //	trim.go                      freeing the blocks behind new ends, and of deleted volumes and snapshots

@@ -266,3 +266,45 @@ func TestContradictoryCheckpoint(t *testing.T) {
 		mustClose(t, s)
 	}
 }
+
+// TestBadSectorAtStart: root and directory have several pages, which a start reads at once. Whichever of them cannot be
+// read is made again from parity. The checkpoint before would not help: it has the same directory.
+func TestBadSectorAtStart(t *testing.T) {
+	t.Parallel()
+	const leaves = 3 * format.DirEntriesPerPage
+	r := newRig(t, 1, 256<<20)
+	s := r.start()
+	mustCreate(t, s, 1, leaves*format.WordsPerPage)
+	c := newClient(t, s)
+	for i := range uint64(leaves) {
+		c.must(c.write(1, vol.Seq(i+1), vol.BlockNo(i*format.WordsPerPage), small(i+1)))
+	}
+	if err := errors.Join(s.checkpoint(), s.checkpoint()); err != nil {
+		t.Fatal(err)
+	}
+	var sectors []int64
+	for _, x := range append(directoryOf(s), s.ckpt.rootAt...) {
+		_, off := s.segs.Locate(x.Addr)
+		for at := int64(0); at < int64(x.Len); at += format.PageSize {
+			sectors = append(sectors, off+at)
+		}
+	}
+	if root := s.ckpt.rootAt[0]; root.Len <= format.PageSize {
+		t.Fatalf("the root has %d bytes", root.Len)
+	}
+	image := r.crash(devicetest.CrashOptions{})
+	mustClose(t, s)
+	for _, off := range sectors {
+		r := image.crash(devicetest.CrashOptions{})
+		r.disks["disk0"].FailRange(devicetest.Read, off, off+format.PageSize, nil)
+		s := r.start()
+		if d := &s.stats.damage; d.checksums.Load() != 1 || d.rebuilt.Load() != 1 {
+			t.Errorf("sector at %d: %d pages count as damaged, %d are rebuilt", off, d.checksums.Load(), d.rebuilt.Load())
+		}
+		if err := s.checkpoint(); err != nil {
+			t.Fatal(err)
+		}
+		mustCheck(t, s)
+		mustClose(t, s)
+	}
+}

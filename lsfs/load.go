@@ -182,18 +182,8 @@ func (s *loader) loadRoot(checkpoint uint64, extents []format.Extent) (*format.R
 	buf := device.AlignedBuffer(int(t.Bytes))
 	defer device.FreeAligned(buf)
 	for _, x := range extents {
-		if !t.Valid(x.Addr, roundUp(x.Len)) {
-			return nil, s.disk.damages.report(corruptAt(s.segs, "root", x.Addr, x.Sum, 0, format.ErrInvalid))
-		}
-		d, off := t.Locate(x.Addr)
-		if err := d.ReadAt(buf[:roundUp(x.Len)], off); err != nil {
-			return nil, s.disk.damages.report(corruptAt(s.segs, "root", x.Addr, x.Sum, 0, err))
-		}
-		if sum := format.Checksum(buf[:x.Len]); sum != x.Sum {
-			err := s.disk.damages.report(corruptAt(s.segs, "root", x.Addr, x.Sum, sum, nil))
-			if !s.disk.rebuildRoot(buf[:roundUp(x.Len)], x) {
-				return nil, err
-			}
+		if err := s.disk.readRoot(buf, x); err != nil {
+			return nil, err
 		}
 		raw = append(raw, buf[:x.Len]...)
 	}
@@ -295,8 +285,12 @@ func (s *loader) loadDirPages(dirs []pages.DirectoryPlace) error {
 	return nil
 }
 
-// loadDirPage checks a directory page, which was read into p, repairs it if needed, and loads it.
+// loadDirPage checks a directory page, which was read into p, repairs it if needed, and loads it. err is of the read,
+// which fails as a whole for a bad sector under any of its pages.
 func (s *loader) loadDirPage(x pages.DirectoryPlace, p []byte, err error) error {
+	if err != nil {
+		err = s.segs.Read(p, x.Addr)
+	}
 	sum := format.Checksum(p)
 	damaged := err != nil || sum != x.Sum
 	if damaged {

@@ -36,15 +36,29 @@ func (p *pageReader) parityOf(segment uint32) *parity {
 	return &parity{segs: p.segs, pool: p.pool, segment: segment, page: device.AlignedBuffer(format.PageSize)}
 }
 
-// rebuildRoot rebuilds a damaged part of the root from parity, and returns whether that worked.
-func (p *pageReader) rebuildRoot(part []byte, x format.Extent) bool {
+// readRoot reads and checks a part of the root, and rebuilds a damaged page of it from parity. buf has room for a
+// segment.
+func (p *pageReader) readRoot(buf []byte, x format.Extent) error {
+	if !p.segs.Valid(x.Addr, roundUp(x.Len)) {
+		return p.damages.report(corruptAt(p.segs, "root", x.Addr, x.Sum, 0, format.ErrInvalid))
+	}
+	part := buf[:roundUp(x.Len)]
+	why := p.segs.Read(part, x.Addr)
+	if why != nil && readAround(p.segs, x.Addr, part) != nil {
+		return p.damages.report(corruptAt(p.segs, "root", x.Addr, x.Sum, 0, why))
+	}
+	sum := format.Checksum(part[:x.Len])
+	if sum == x.Sum && why == nil {
+		return nil
+	}
+	err := p.damages.report(corruptAt(p.segs, "root", x.Addr, x.Sum, sum, why))
 	r := p.parityOf(x.Addr.Segment())
 	defer r.close()
-	if !r.rebuildRoot(part, x) {
-		return false
+	if sum != x.Sum && !r.rebuildRoot(part, x) {
+		return err
 	}
 	p.rebuilt("a page of the root", x.Addr)
-	return true
+	return nil
 }
 
 // repairPage rebuilds a metadata page into buf, after reading it failed with err. It returns err if it cannot.

@@ -9,17 +9,17 @@ import (
 // each of them. Where more are unreadable, a scrub moves the intact blocks.
 const unreadableMost = 16
 
-// readSegment reads a segment into buf, in parts, so that reads of hosts get in between. It replaces an unreadable page
-// by zeros: the blocks there then fail their checksums. It gives up after unreadableMost such pages.
-func readSegment(segs *disks.Segments, n uint32, buf []byte) *CorruptError {
+// readAround reads a segment, or a range of one, into buf. It reads in parts, so that reads of hosts get in between. It
+// replaces an unreadable page by zeros, which then fail their checksum. It gives up after unreadableMost such pages.
+func readAround(segs *disks.Segments, start format.Addr, buf []byte) *CorruptError {
 	unreadable := 0
-	for at := uint32(0); at < segs.Bytes; at += fillPart {
-		part := buf[at:min(at+fillPart, segs.Bytes)]
-		if segs.Read(part, format.MakeAddr(n, at)) == nil {
+	for at := 0; at < len(buf); at += fillPart {
+		part := buf[at:min(at+fillPart, len(buf))]
+		if segs.Read(part, start+format.Addr(at)) == nil {
 			continue
 		}
 		for i := 0; i < len(part); i += format.PageSize {
-			page, from := part[i:i+format.PageSize], format.MakeAddr(n, at+uint32(i))
+			page, from := part[i:i+format.PageSize], start+format.Addr(at+i)
 			err := segs.Read(page, from)
 			if err == nil {
 				continue
