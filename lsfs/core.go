@@ -157,8 +157,8 @@ func (c core) entriesAt(i uint64, f func(page []byte, next uint64)) (next uint64
 	}
 }
 
-// eachEntryPage calls f under the read lock for each identity page, in order,
-// until stop is closed. first is the slot of its first entry: see identityAt.
+// eachEntryPage calls f under the read lock for each identity page that can be read, in order, until stop is closed.
+// first is the slot of its first entry: see identityAt.
 func (c core) eachEntryPage(stop <-chan struct{}, f func(first BID, page []byte)) error {
 	for i := uint64(0); i != lastSlot; {
 		select {
@@ -171,7 +171,7 @@ func (c core) eachEntryPage(stop <-chan struct{}, f func(first BID, page []byte)
 				f(BID(i), page)
 			}
 		})
-		if err != nil {
+		if err != nil && !unreadable(err) {
 			return err
 		}
 		i = next

@@ -3,6 +3,7 @@ package lsfs
 import (
 	"bytes"
 	"context"
+	"errors"
 	"iter"
 	"math/rand/v2"
 	"testing"
@@ -11,6 +12,7 @@ import (
 	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
 	"github.com/twinsan/twinsan/lsfs/format"
+	"github.com/twinsan/twinsan/lsfs/pages"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -162,12 +164,12 @@ func TestBadStretch(t *testing.T) {
 	eachSeed(t, 30, func(t *testing.T, seed uint64) {
 		rng := testRand(seed)
 		r, s, intact := mixedPool(t, seed, rng)
-		var pages []format.Addr // all are in RAM too
-		if rng.IntN(2) == 0 {   // else a start needs the spoilt log
+		var stored []format.Addr // all are in RAM too
+		if rng.IntN(2) == 0 {    // else a start needs the spoilt log
 			if err := s.checkpoint(); err != nil {
 				t.Fatal(err)
 			}
-			core{s}.metadataAt(func(at format.Addr) { pages = append(pages, at) })
+			core{s}.metadataAt(func(at format.Addr) { stored = append(stored, at) })
 		}
 		s.SetDonor(func(_ context.Context, fp dedup.Fingerprint, _ []Place) (dedup.Block, error) {
 			return intact[fp], nil
@@ -175,8 +177,8 @@ func TestBadStretch(t *testing.T) {
 
 		// The stretch has a live block or page, and ends before the part of the segment that is not written yet.
 		hit := addrOf(t, s, vol.BlockNo(rng.IntN(mixedBlocks)))
-		if len(pages) > 0 && rng.IntN(2) == 0 {
-			hit = pages[rng.IntN(len(pages))]
+		if len(stored) > 0 && rng.IntN(2) == 0 {
+			hit = stored[rng.IntN(len(stored))]
 		}
 		n, page := hit.Segment(), hit.Offset()/format.PageSize
 		last := lastCommit(s, n)
@@ -201,4 +203,34 @@ func TestBadStretch(t *testing.T) {
 		mustCheck(t, s)
 		mustClose(t, s)
 	})
+}
+
+// TestScrubPastLostIdentities: a page of identities is lost for good, and a commit elsewhere is damaged. The scrub ends,
+// and has moved the blocks of that commit's segment.
+func TestScrubPastLostIdentities(t *testing.T) {
+	const blocks = 300
+	r := newRig(t, 1, 16<<20)
+	r.cfg.ScrubInterval = -1
+	s := r.start()
+	defer mustClose(t, s)
+	mustCreate(t, s, 1, blocks)
+	fillNoise(newClient(t, s), new(vol.Seq), blocks, 1)
+	if err := errors.Join(core{s}.turnTheLog(), s.checkpoint()); err != nil {
+		t.Fatal(err)
+	}
+	<-s.filled
+	at := addrOf(t, s, blocks-1)
+	_, off := s.segs.Locate(format.MakeAddr(at.Segment(), commitAt(t, s, at).Offset+format.CommitHeaderSize))
+	r.disks["disk0"].FlipBit(off, 3)
+	s.mu.RLock()
+	first, _, _, _ := s.pg.LeafAt(s.identities, pages.EntryShift, 0)
+	s.mu.RUnlock()
+	r.spoilPage(s, first)
+	forgetPages(s)
+	if found := mustScrub(t, s); found.Lost != 1 || found.Repaired == 0 {
+		t.Errorf("the scrub: %+v", found)
+	}
+	if addrOf(t, s, blocks-1).Segment() == at.Segment() {
+		t.Error("a block stays in the damaged commit")
+	}
 }
