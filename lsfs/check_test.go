@@ -98,7 +98,9 @@ func TestCheckFinds(t *testing.T) {
 			format.PutEntry(format.EntryAt(page, 0), &e)
 		}}
 	}
-	place := func(change func(*pages.Info, *format.DirEntry)) falsified { return falsified{page: shared, place: change} }
+	place := func(change func(*pages.Info, *format.DirEntry)) falsified {
+		return falsified{page: shared, place: change}
+	}
 	free := format.MakeAddr(s.segs.Count()-1, format.PageSize)
 	for _, x := range []struct {
 		store falsified

@@ -97,6 +97,38 @@ func TestDamageEverywhere(t *testing.T) {
 	})
 }
 
+// TestRepairTakesOnlyTheBlock: whatever another node sends, a damaged block is replaced by its own content only.
+func TestRepairTakesOnlyTheBlock(t *testing.T) {
+	r := newRig(t, 1, 16<<20)
+	s := r.start()
+	defer mustClose(t, s)
+	v, c := mustCreate(t, s, 1, 1), newClient(t, s)
+	c.must(c.write(1, 1, 0, noise(1)))
+	_, off := s.segs.Locate(addrOf(t, s, 0))
+	r.disks["disk0"].FlipBit(off, 3)
+	intact, _ := c.reduce(noise(1), false)
+	other, _ := c.reduce(noise(2), false)
+	for name, change := range map[string]func(*dedup.Block){
+		"wrong checksum":  func(b *dedup.Block) { b.Sum++ },
+		"other content":   func(b *dedup.Block) { b.Data, b.Sum = other.Data, other.Sum },
+		"no such content": func(b *dedup.Block) { b.Encoding, b.Data, b.Sum = dedup.S2, b.Data[:99], dedup.Sum(b.Data[:99]) },
+		"lost there too":  func(b *dedup.Block) { *b = dedup.LostBlock(b.Fingerprint) },
+	} {
+		b := intact
+		change(&b)
+		if err := v.Repair(t.Context(), 0, b); !errors.Is(err, ErrInvalidOp) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+	if err := v.Repair(t.Context(), 0, other); err != nil || s.stats.damage.repairs.Load() != 0 {
+		t.Errorf("the repair of a block that was overwritten meanwhile: %v", err)
+	}
+	if err := v.Repair(t.Context(), 0, intact); err != nil {
+		t.Fatal(err)
+	}
+	mustRead(t, v, 1, func(uint64) []byte { return noise(1) })
+}
+
 // TestBadSectorInLongRead: one I/O reads many blocks and the gaps between them, and fails as a whole for a bad sector.
 // Only the blocks on that sector count as damaged. When these are repaired, the read succeeds.
 func TestBadSectorInLongRead(t *testing.T) {

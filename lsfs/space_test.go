@@ -252,6 +252,26 @@ func TestRootParts(t *testing.T) {
 	}
 }
 
+// TestHugeRoot: the parts of a root are longer than the other commits of a checkpoint, as in a pool of 100 TiB.
+func TestHugeRoot(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, 1, 16<<30)
+	r.few = shipped
+	r.few.pages = 1
+	r.configure()
+	s := r.start()
+	mustCreate(t, s, 1, 100)
+	fillNoise(newClient(t, s), new(vol.Seq), 100, 1)
+	mustClose(t, s)
+	s = r.start()
+	defer mustClose(t, s)
+	if parts := s.ckpt.rootAt; len(parts) < 2 || int(parts[0].Len) <= len(s.ckpt.buf)-2*format.PageSize {
+		t.Errorf("the root has %d parts of %d bytes", len(parts), parts[0].Len)
+	}
+	mustRead(t, s.Volume(1), 100, func(i uint64) []byte { return noise(i + 1) })
+	mustCheck(t, s)
+}
+
 // TestSuperblockKeepsPrevious: the root before the newest fits beside the newest one up
 // to the sizes that real pools have, and is left out where it does not.
 func TestSuperblockKeepsPrevious(t *testing.T) {
