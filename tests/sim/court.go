@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twinsan/twinsan/replication"
@@ -15,7 +16,9 @@ import (
 // compare-and-sets after a delay, loses answers, and may decide one long after its proposer has
 // given up on it (M7), until that node has started again.
 type court struct {
-	w  *world
+	w    *world
+	late atomic.Int32 // changes that are on their way, and whose proposers get no answer
+
 	mu sync.Mutex
 
 	ctl       links // the network of raft's messages
@@ -242,7 +245,9 @@ func (s seat) Propose(ctx context.Context, ch replication.Change) (replication.R
 	if r.chance(lossy) { // the command is on its way, and its proposer gets no answer
 		if r.chance(0.7) {
 			late := r.exp(2 * time.Second)
+			s.c.late.Add(1)
 			time.AfterFunc(late, func() {
+				defer s.c.late.Add(-1)
 				if !s.c.w.over() && !s.replaced() {
 					_, _ = s.c.decide(ch)
 				}

@@ -27,7 +27,9 @@ func (w *world) replaceDisk(id replication.NodeID, d *disk) {
 
 // faultDisk replaces a node's disk: by an older image if old is true, else by an empty one.
 func (w *world) faultDisk(old bool) (func(), time.Duration) {
-	well := func() bool { return w.faulty.Load() == 0 && w.healthy() }
+	// A change that is on its way may still take the other copy out of the set.
+	twoCopies := func() bool { return w.healthy() && w.court.late.Load() == 0 }
+	well := func() bool { return w.faulty.Load() == 0 && twoCopies() }
 	if w.merciless { // else few runs with many faults would get here
 		w.eventually(time.Now().Add(15*time.Second), well)
 	}
@@ -44,7 +46,7 @@ func (w *world) faultDisk(old bool) (func(), time.Duration) {
 			oldest *= 2
 		}
 		time.Sleep(w.faultRandom.between(time.Second, oldest))
-		if !w.healthy() {
+		if !twoCopies() {
 			w.amnesia.Store(false)
 			return nil, 0
 		}
