@@ -262,7 +262,9 @@ func (c core) mendPage(id uint32, buf []byte, e format.DirEntry, why error) erro
 		c.pg.Touch(id)
 	}
 	c.mu.Unlock()
-	c.mended()
+	if err == nil {
+		c.mended() // only now is the page dirty
+	}
 	return err
 }
 

@@ -76,8 +76,8 @@ func TestDiscardHoldsNobodyUp(t *testing.T) {
 	mustCheck(t, s)
 }
 
-// TestDiscardLater: segments are discarded only when they have stayed free, or at the end. What is written during a
-// discard goes elsewhere.
+// TestDiscardLater: segments are discarded only when they have stayed free, or at the end. Writes during a discard go
+// elsewhere.
 func TestDiscardLater(t *testing.T) {
 	oneClient(t)
 	t.Parallel()

@@ -84,7 +84,7 @@ func (c *mover) empty(n uint32, why purpose) {
 // So were reads and writes of 128 KiB with pauses between them, here and in checkpoints. A host's write that meets one
 // waits less, but many more writes meet one: hosts with few writes under way lose up to an eighth of their rate.
 func (c *mover) read(n uint32) error {
-	if damage := readAround(c.segs, format.MakeAddr(n, 0), c.buf); damage != nil {
+	if damage, ok := readAround(c.segs, format.MakeAddr(n, 0), c.buf); !ok {
 		return c.core.report(damage)
 	}
 	return nil

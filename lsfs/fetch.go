@@ -98,13 +98,8 @@ func (f *fetcher) fetch(rc *readContext, of origin, blocks []located,
 	var failed error
 	for i := range blocks {
 		l := &blocks[i]
-		why := readErr
-		if why != nil && failed == nil && len(blocks) > 1 {
-			why = f.readAlone(rc, l, why)
-		}
-		stored := rc.stored(l)
 		// CHECKED: no byte leaves the store without its checksum verified.
-		sum := dedup.Sum(stored)
+		sum, why := f.sumOf(rc, l, readErr, failed == nil && len(blocks) > 1)
 		if rc.ahead && sum != l.e.Sum {
 			failed = errAhead
 			continue
@@ -116,7 +111,7 @@ func (f *fetcher) fetch(rc *readContext, of origin, blocks []located,
 			continue
 		}
 		if sum == l.e.Sum {
-			if err := use(l, stored); err == nil {
+			if err := use(l, rc.stored(l)); err == nil {
 				continue
 			} else if failed == nil {
 				failed = f.damages.report(f.corruptBlock(l, of, sum, err))
@@ -130,21 +125,26 @@ func (f *fetcher) fetch(rc *readContext, of origin, blocks []located,
 	return failed
 }
 
-// readAlone reads a block again, to the same place in the buffer, if the failure of its batch has left it wrong. An I/O
-// fails as a whole, though its bad sector may belong to another block or to a gap. readAlone returns the block's own
-// error. Callers stop at the first one: a device may take seconds to report each.
-func (f *fetcher) readAlone(rc *readContext, l *located, failed error) error {
-	if rc.ahead {
-		return failed
-	}
+// sumOf returns the checksum of a block's stored bytes after its batch was read, and the error of the block's read.
+//
+// An I/O fails as a whole, though its bad sector may belong to another block or to a gap. So with again, a block that a
+// failed batch has left wrong is read by itself, to the same place in the buffer. Callers stop that at the first
+// error: a device may take seconds to report each.
+func (f *fetcher) sumOf(rc *readContext, l *located, batchErr error, again bool) (uint32, error) {
 	stored := rc.stored(l)
-	if dedup.Sum(stored) == l.e.Sum {
-		return nil
+	sum := dedup.Sum(stored)
+	if sum == l.e.Sum {
+		return sum, nil
+	}
+	if batchErr == nil || !again || rc.ahead {
+		return sum, batchErr
 	}
 	from, to := l.pages()
+	into := stored
 	if !l.direct {
-		stored = rc.buf[l.at&^(format.PageSize-1):][:to-from]
+		into = rc.buf[l.at&^(format.PageSize-1):][:to-from]
 	}
 	d, off := f.segs.Locate(format.MakeAddr(l.e.Addr.Segment(), uint32(from)))
-	return f.reads.ReadAt(d, stored, off)
+	err := f.reads.ReadAt(d, into, off)
+	return dedup.Sum(stored), err
 }

@@ -51,11 +51,8 @@ func (f *fetcher) fetchGroups(rc *readContext, of origin, blocks []located,
 			for k < len(part) && sameGroup(&part[k].e, &part[0].e) {
 				k++
 			}
-			why := readErr
-			if why != nil && failed == nil && k < n {
-				why = f.readAlone(rc, &part[0], why)
-			}
-			if err := f.openFor(rc, of, part[:k], why, use); failed == nil {
+			sum, why := f.sumOf(rc, &part[0], readErr, failed == nil && k < n)
+			if err := f.openFor(rc, of, part[:k], sum, why, use); failed == nil {
 				failed = err
 			}
 			part = part[k:]
@@ -99,17 +96,14 @@ func (rc *readContext) planGroups(blocks []located) int {
 	return len(blocks)
 }
 
-// openFor verifies and decodes one group that was read, and calls use for each wanted member.
-func (f *fetcher) openFor(rc *readContext, of origin, members []located, readErr error,
+// openFor verifies and decodes one group, and calls use for each wanted member. sum and why are the results of sumOf.
+func (f *fetcher) openFor(rc *readContext, of origin, members []located, sum uint32, why error,
 	use func(l *located, stored []byte) error) error {
 	e := &members[0].e
 	stored := rc.buf[members[0].at:][:e.Len]
-	// CHECKED: no byte leaves the store without its checksum verified.
-	sum, why := dedup.Sum(stored), error(nil)
 	plain := rc.place(members)
 	switch {
-	case sum != e.Sum:
-		why = readErr
+	case sum != e.Sum: // CHECKED: no byte leaves the store without its checksum verified.
 	case plain != nil:
 		why = dedup.DecodeGroup(plain, stored)
 	default:

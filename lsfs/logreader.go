@@ -51,22 +51,17 @@ func (r *logReader) bytes(segment, off, n uint32) ([]byte, error) {
 	return r.buf[off-r.off : off-r.off+n], nil
 }
 
-// readPages reads a range page by page after a read of the whole range failed. A page that cannot be read becomes
-// zeros, which count as damage: the power may have failed while the device wrote the page, and mostly it holds nothing
-// that matters. readPages returns false if so much is unreadable that the device itself may have failed.
+// readPages reads a range around its unreadable pages, which count as damage: the power may have failed while the
+// device wrote such a page, and mostly it holds nothing that matters. readPages returns false if so much is unreadable
+// that the device itself may have failed.
 func (r *logReader) readPages(d device.Device, p []byte, at int64) (ok bool) {
-	ok = len(p) < readAhead // a short range, at the end of a segment, says nothing about the device
-	for len(p) > 0 {
-		page := p[:format.PageSize]
-		if err := d.ReadAt(page, at); err == nil {
-			ok = true
-		} else {
-			clear(page)
-			r.disk.damages.news.Warn("a page of the log cannot be read", "device", d.Path(), "offset", at, "err", err)
-		}
-		p, at = p[format.PageSize:], at+format.PageSize
-	}
-	return ok
+	readable := len(p)
+	readByPage(d, p, at, func(at int64, err error) bool {
+		r.disk.damages.news.Warn("a page of the log cannot be read", "device", d.Path(), "offset", at, "err", err)
+		readable -= format.PageSize
+		return true
+	})
+	return readable > 0 || len(p) < readAhead // a short range, at the end of a segment, says nothing about the device
 }
 
 // header reads the commit header at an offset. ok is false if there is no valid one.

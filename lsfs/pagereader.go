@@ -43,18 +43,19 @@ func (p *pageReader) readRoot(buf []byte, x format.Extent) error {
 		return p.damages.report(corruptAt(p.segs, "root", x.Addr, x.Sum, 0, format.ErrInvalid))
 	}
 	part := buf[:roundUp(x.Len)]
-	why := p.segs.Read(part, x.Addr)
-	if why != nil && readAround(p.segs, x.Addr, part) != nil {
-		return p.damages.report(corruptAt(p.segs, "root", x.Addr, x.Sum, 0, why))
-	}
+	unread, ok := readAround(p.segs, x.Addr, part)
 	sum := format.Checksum(part[:x.Len])
-	if sum == x.Sum && why == nil {
+	if sum == x.Sum && unread == nil {
 		return nil
 	}
-	err := p.damages.report(corruptAt(p.segs, "root", x.Addr, x.Sum, sum, why))
+	damage := corruptAt(p.segs, "root", x.Addr, x.Sum, sum, nil)
+	if unread != nil {
+		damage.Err = unread.Err
+	}
+	err := p.damages.report(damage)
 	r := p.parityOf(x.Addr.Segment())
 	defer r.close()
-	if sum != x.Sum && !r.rebuildRoot(part, x) {
+	if !ok || sum != x.Sum && !r.rebuildRoot(part, x) { // an unreadable page may have held only zeros
 		return err
 	}
 	p.rebuilt("a page of the root", x.Addr)

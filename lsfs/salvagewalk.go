@@ -18,7 +18,7 @@ type walker struct {
 
 // segment reads a segment and lists its blocks.
 func (w *walker) segment(n uint32) walked {
-	if damage := readAround(w.s.segs, format.MakeAddr(n, 0), w.buf); damage != nil {
+	if damage, ok := readAround(w.s.segs, format.MakeAddr(n, 0), w.buf); !ok {
 		return walked{segment: n, err: damage} // the cleaner could not read it either
 	}
 	return w.parse(n)

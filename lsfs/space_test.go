@@ -268,7 +268,7 @@ func TestHugeRoot(t *testing.T) {
 	if parts := s.ckpt.rootAt; len(parts) < 2 || int(parts[0].Len) <= len(s.ckpt.buf)-2*format.PageSize {
 		t.Errorf("the root has %d parts of %d bytes", len(parts), parts[0].Len)
 	}
-	mustRead(t, s.Volume(1), 100, func(i uint64) []byte { return noise(i + 1) })
+	mustRead(t, s.Volume(1), 100, noiseAt)
 	mustCheck(t, s)
 }
 

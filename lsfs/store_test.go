@@ -230,6 +230,9 @@ func noise(n uint64) []byte {
 	return b
 }
 
+// noiseAt is block i of a volume that fillNoise has written with a shift of 1.
+func noiseAt(i uint64) []byte { return noise(i + 1) }
+
 func TestWriteReadReopen(t *testing.T) {
 	r := newRig(t, 1, 32<<20, 16<<20)
 	s := r.start()

@@ -2,8 +2,8 @@ package disks
 
 import "github.com/twinsan/twinsan/lsfs/format"
 
-// A discard tells a disk that a freed segment holds nothing any more. It is only a hint, so what is owed is kept in RAM
-// only. One goroutine calls EndQuarantine, AgeDiscards and DiscardNext; each takes the lock itself.
+// A discard tells a disk that a freed segment holds nothing any more. It is only a hint, so the discards that are owed
+// are kept in RAM only. One goroutine calls EndQuarantine, AgeDiscards and DiscardNext; each takes the lock itself.
 
 // owed is the state of the discard of a free segment.
 type owed uint8
