@@ -272,7 +272,7 @@ func (x *clan) watchedStep() {
 	x.must(x.s.trimmer.wait(x.Context()))
 	const slots = 1 << 20
 	s, before := x.s, x.counting()
-	pass := &refPass{counts: make([]uint32, slots), touched: make([]uint64, slots/64)}
+	pass := newRefPass(0, slots)
 	core{s}.watchRefs(pass)
 	x.step()
 	x.must(x.s.trimmer.wait(x.Context()))

@@ -25,6 +25,7 @@ type refCheck struct {
 	doubts *doubts
 	lost   *lostList
 	dead   func(l suspect) // called for each identity that a map names and that does not exist
+	least  uint64          // windowLeast
 
 	blind bool // some identities cannot be read
 }
@@ -44,8 +45,10 @@ type refStore interface {
 const (
 	// walksMax bounds the walks for one window. If clones keep coming, the window is left for the next pass.
 	walksMax = 6
-	// refWindowMax is the number of identities that are counted at once: 64 MiB of counters.
-	refWindowMax = 16 << 20
+	// Each window takes a walk of all maps. So that the time grows only in proportion to the pool, there are at most
+	// windowsMax of them, which takes 18 MiB of RAM for each TiB of blocks. A window has at least windowLeast
+	// identities: 72 MiB.
+	windowsMax, windowLeast = 16, 64 << 20
 	// wrongMax bounds the wrong counts that one comparison lists; the next one finds the rest.
 	wrongMax = 100_000
 	// correctedTold bounds the events of one correction; the log lists all.
@@ -82,9 +85,8 @@ func (k *refCheck) prove(ctx context.Context) (right bool, err error) {
 		if end <= at {
 			return low == 0 && whole && !first && !k.blind, nil
 		}
-		window := func() ([]wrongCount, error) {
-			return k.window(ctx, BID(at), min(refWindowMax, end-at), first)
-		}
+		size := max(k.least, roundUpTo(end, windowsMax*format.EntriesPerPage)/windowsMax)
+		window := func() ([]wrongCount, error) { return k.window(ctx, BID(at), min(size, end-at), first) }
 		wrong, err := window()
 		if err == nil && len(wrong) > 0 {
 			// Correct only counts that a second look finds wrong, too.
@@ -105,7 +107,7 @@ func (k *refCheck) prove(ctx context.Context) (right bool, err error) {
 		} else if err != nil {
 			return false, err
 		}
-		k.pass.at(at+refWindowMax, end, donePages, doneReferences)
+		k.pass.at(at+size, end, donePages, doneReferences)
 	}
 }
 
@@ -133,7 +135,7 @@ func inBoth(a, b []wrongCount) (both []wrongCount) {
 // window counts the references to n identities from low on, and lists the wrong counts. With live it also sums up the
 // live bytes of segments, over all identities.
 func (k *refCheck) window(ctx context.Context, low BID, n uint64, live bool) (wrong []wrongCount, err error) {
-	r := &refPass{low: low, counts: make([]uint32, n), touched: make([]uint64, (n+63)/64)}
+	r := newRefPass(low, n)
 	if live {
 		r.live = make([]uint32, k.segs.Count())
 	}
@@ -142,7 +144,7 @@ func (k *refCheck) window(ctx context.Context, low BID, n uint64, live bool) (wr
 		r.see(id)
 		for i := range format.WordsPerPage {
 			if w := BID(format.Word(leaf, i)).slot(); w >= uint64(low) && w-uint64(low) < n {
-				r.counts[w-uint64(low)]++
+				r.counts.add(w - uint64(low))
 			} else if w == uint64(unknownBlock) {
 				k.lost.note(Place{v, vol.BlockNo(first) + vol.BlockNo(i), 1})
 			}
@@ -166,7 +168,7 @@ func (k *refCheck) window(ctx context.Context, low BID, n uint64, live bool) (wr
 
 // compare compares the counts of identities with those of a window.
 func (k *refCheck) compare(ctx context.Context, r *refPass) (wrong []wrongCount, err error) {
-	end := uint64(r.low) + uint64(len(r.counts))
+	end := uint64(r.low) + r.counts.len()
 	i := uint64(r.low) &^ (format.EntriesPerPage - 1)
 	if r.live != nil {
 		i = 0
@@ -205,10 +207,10 @@ func (k *refCheck) comparePage(r *refPass, first uint64, page []byte) (wrong []w
 			r.live[e.Addr.Segment()] += e.Share()
 		}
 		at := uint64(bid) - uint64(r.low)
-		if bid == 0 || bid < r.low || uint64(len(r.counts)) <= at || r.touched[at/64]&(1<<(at%64)) != 0 {
+		if bid == 0 || bid < r.low || r.counts.len() <= at || r.touched[at/64]&(1<<(at%64)) != 0 {
 			continue
 		}
-		if want := r.counts[at]; e.Addr == 0 && want != 0 || e.Addr != 0 && e.Refs != want {
+		if want := r.counts.at(at); e.Addr == 0 && want != 0 || e.Addr != 0 && e.Refs != want {
 			wrong = append(wrong, wrongCount{bid: makeBID(uint64(bid), e.Generation), have: e.Refs, want: want})
 		}
 	}

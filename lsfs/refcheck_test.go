@@ -1,6 +1,7 @@
 package lsfs
 
 import (
+	"bytes"
 	"context"
 	"log/slog"
 	"slices"
@@ -91,4 +92,51 @@ func TestRefCheckAlone(t *testing.T) {
 	if told := []string{"refs-low", "counter-corrected", "counter-corrected", "reclaim-resumed"}; !slices.Equal(events, told) {
 		t.Errorf("events %v, want %v", events, told)
 	}
+}
+
+// countedWindows counts the windows of a check of references.
+type countedWindows struct {
+	refStore
+	n int
+}
+
+func (c *countedWindows) watchRefs(r *refPass) {
+	if r != nil {
+		c.n++
+	}
+	c.refStore.watchRefs(r)
+}
+
+// TestRefWindows: a pool with many times the identities of the smallest window takes no more than windowsMax of them.
+// Wrong counts are found in each window, also where a block has hundreds of references.
+func TestRefWindows(t *testing.T) {
+	const blocks, copies = 4 * windowsMax * format.EntriesPerPage, 300
+	r := newRig(t, 1, 48<<20)
+	r.cfg.ScrubInterval = -1
+	s := r.start()
+	defer mustClose(t, s)
+	mustCreate(t, s, 1, blocks+copies)
+	c, seq := newClient(t, s), vol.Seq(0)
+	fillNoise(c, &seq, blocks, 1)
+	for at := vol.BlockNo(0); at < copies; at += 30 {
+		seq++
+		c.must(c.write(1, seq, blocks+at, bytes.Repeat(noiseAt(blocks/2), 30)))
+	}
+	check := &s.rooms().phases.refs
+	windows := &countedWindows{refStore: check.core}
+	check.core, check.least = windows, format.EntriesPerPage
+	if last := mustScrub(t, s); last.Counters != 0 || windows.n < windowsMax/2 || windows.n > windowsMax {
+		t.Errorf("%d windows: %+v", windows.n, last)
+	}
+	for _, no := range []vol.BlockNo{0, blocks / 2, blocks - 1} {
+		l, err := core{s}.blockAt(1, no)
+		if err != nil || no == blocks/2 && l.e.Refs != 1+copies {
+			t.Fatal(l.e.Refs, err)
+		}
+		spoil(s, l.bid, +256)
+	}
+	if last := mustScrub(t, s); last.Counters != 3 {
+		t.Errorf("%+v", last)
+	}
+	mustCheck(t, s)
 }

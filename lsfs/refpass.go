@@ -12,7 +12,7 @@ import (
 // another place, which the walk of the maps may have passed. Guarded by Store.mu.
 type refPass struct {
 	low     BID
-	counts  []uint32
+	counts  tally
 	touched []uint64    // bitmap of the window
 	seen    []uint64    // bitmap of leaves that were counted
 	shared  atomic.Bool // a leaf got another parent since the walk began
@@ -22,15 +22,20 @@ type refPass struct {
 	blind  bool     // some identities cannot be read
 }
 
+// newRefPass returns the count for n identities from low on.
+func newRefPass(low BID, n uint64) *refPass {
+	return &refPass{low: low, counts: tally{low: make([]uint8, n)}, touched: make([]uint64, (n+63)/64)}
+}
+
 // unnamed reports whether no map names an identity of the page that begins with slot first. Outside of the window it
 // returns false.
 func (r *refPass) unnamed(first uint64) bool {
-	low, end := uint64(r.low), uint64(r.low)+uint64(len(r.counts))
+	low, end := uint64(r.low), uint64(r.low)+r.counts.len()
 	if first < low || end <= first {
 		return false
 	}
 	for i := first; i < min(first+format.EntriesPerPage, end); i++ {
-		if r.counts[i-low] != 0 || r.touched[(i-low)/64]&(1<<((i-low)%64)) != 0 {
+		if r.counts.at(i-low) != 0 || r.touched[(i-low)/64]&(1<<((i-low)%64)) != 0 {
 			return false
 		}
 	}
@@ -39,7 +44,7 @@ func (r *refPass) unnamed(first uint64) bool {
 
 // touch records that the count of an identity changes. The receiver may be nil.
 func (r *refPass) touch(b BID) {
-	if b = BID(b.slot()); r != nil && r.low <= b && uint64(b-r.low) < uint64(len(r.counts)) {
+	if b = BID(b.slot()); r != nil && r.low <= b && uint64(b-r.low) < r.counts.len() {
 		r.touched[(b-r.low)/64] |= 1 << ((b - r.low) % 64)
 	}
 }

@@ -46,7 +46,7 @@ func (r *rooms) furnishScrub(s *Store, c *Config) {
 	b := &p.blocks
 	b.core, b.pass, b.segs, b.news, b.lost, b.key = inside, pass, s.segs, news, &s.lost, c.Key
 	p.refs = refCheck{core: inside, pass: pass, segs: s.segs, news: news, doubts: &s.doubts, lost: &s.lost,
-		dead: b.remember}
+		dead: b.remember, least: windowLeast}
 	p.commits = commitScrub{core: inside, pass: pass, segs: s.segs, blocks: b}
 	k.phases = map[ScrubPhase]func(context.Context) error{
 		ScrubSuperblocks: p.pages.superblocks,
