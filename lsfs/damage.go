@@ -21,7 +21,7 @@ type damages struct {
 // noDevice stands for the device in an error about metadata that names a place which does not exist.
 const noDevice = "?"
 
-// report counts a corruption, and logs it with an event. New writes do not refer to a damaged block until it is
+// report counts a corruption, and tells of it with an event. New writes do not refer to a damaged block until it is
 // repaired. report returns its argument.
 func (d *damages) report(e *CorruptError) error {
 	d.stats.damage.checksums.Add(1)
@@ -33,7 +33,6 @@ func (d *damages) report(e *CorruptError) error {
 		d.index.Remove(&e.Fingerprint, e.BID.slot())
 	}
 	d.found.raise()
-	d.news.Error("corrupt data", "device", e.Device, "segment", e.Segment, "bid", e.BID, "err", e)
 	d.news.event(Event{Code: "corrupt", Text: e.Error(), Err: e})
 	return e
 }

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"regexp"
 	"strconv"
@@ -20,6 +21,7 @@ type journal struct {
 	log    *slog.Logger
 	add    func(context.Context, fact) error
 	queue  chan fact
+	floods floods
 	cancel context.CancelFunc
 	group  sync.WaitGroup
 }
@@ -64,7 +66,18 @@ func (j *journal) report(level slog.Level, code, text string) { j.note(level, co
 // with their names.
 func (j *journal) reportNumbers(level slog.Level, code, text string) { j.note(level, code, text, true) }
 
+// note records an event, unless it is part of a flood.
 func (j *journal) note(level slog.Level, code, text string, numbers bool) {
+	summary := func(leftOut int) {
+		text := fmt.Sprintf("%d more events of this kind in the last minute were left out", leftOut)
+		j.record(level, code, text, false)
+	}
+	if !perBlock[code] || j.floods.admit(code, summary) {
+		j.record(level, code, text, numbers)
+	}
+}
+
+func (j *journal) record(level slog.Level, code, text string, numbers bool) {
 	j.log.Log(context.Background(), level, "event", "code", code, "text", text)
 	severity := cluster.Info
 	switch {
