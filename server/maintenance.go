@@ -66,6 +66,12 @@ func (mt *Maintenance) SetMaintenance(ctx context.Context, name string, enter, f
 // hurtBy lists the harm that a stop of a node would do now.
 func (mt *Maintenance) hurtBy(state *cluster.State, s *status.Status, node *cluster.Node) []string {
 	hurt := status.WhyStuck(s, node.Name)
+	for i := range s.Volumes {
+		if why := status.NeededForRepair(s, &s.Volumes[i], node.Name); why != "" {
+			hurt = append(hurt, "some reads would fail: "+why)
+			break
+		}
+	}
 	gone := []replication.NodeID{node.ID}
 	for _, m := range s.Nodes {
 		if m.State == status.NodeDown || m.Mode == status.ModeMaintenance { // it may stop at any moment

@@ -113,9 +113,17 @@ func (rs *Replicas) RemoveReplica(ctx context.Context, volume, node string, forc
 	if !slices.ContainsFunc(v.Record.Replicas, func(r replication.Replica) bool { return r.Node == gone.ID }) {
 		return nil, fmt.Errorf("a replica of volume %s on node %s: %w", v.Name, node, ErrNotFound)
 	}
-	described, err := rs.find.described(ctx, v.ID)
+	s, err := rs.find.Status(ctx)
 	if err != nil {
 		return nil, err
+	}
+	described := s.VolumeByID(v.ID)
+	if described == nil {
+		return nil, fmt.Errorf("volume %q: %w", volume, ErrNotFound)
+	}
+	if why := status.NeededForRepair(s, described, node); why != "" {
+		return nil, fmt.Errorf("%w: the copy of volume %s on node %s is still needed: %s\n  see: twinsan device list",
+			ErrRefused, v.Name, node, why)
 	}
 	good := status.GoodBeside(described, node)
 	switch {

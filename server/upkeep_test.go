@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -250,6 +251,7 @@ func TestUpkeepOfReplicas(t *testing.T) {
 	if _, err := a.Replicas.RemoveReplica(ctx, "vm", rest[0], true, true); err != nil {
 		t.Errorf("dry run: %v", err)
 	}
+	mustKeepForRepair(t, a, rest[0], rest[1])
 
 	// A copy moves back to the node that has none, and then everything leaves a node.
 	if o, err = c.Replicas.AddReplica(ctx, "vm", owner, rest[0]); err != nil {
@@ -666,5 +668,35 @@ func TestRisk(t *testing.T) {
 		if r := status.RiskOf(s); r.Text != tt.want || r.Survives != strings.HasPrefix(r.Text, "survives") {
 			t.Errorf("%s: %+v, want %q", tt.what, r, tt.want)
 		}
+	}
+}
+
+// lacking shows a node as if it lacked the blocks of a lost device.
+type lacking struct {
+	observed
+	node string
+}
+
+func (l lacking) Status(ctx context.Context) (*status.Status, error) {
+	s, err := l.observed.Status(ctx)
+	if err != nil {
+		return nil, err
+	}
+	shown := *s
+	shown.Nodes = slices.Clone(s.Nodes)
+	status.MemberNamed(&shown, l.node).Missing = 4096
+	return &shown, nil
+}
+
+// mustKeepForRepair checks that the copy of volume vm on a node is kept while the other copy lacks blocks.
+func mustKeepForRepair(t *testing.T, n *Node, node, other string) {
+	t.Helper()
+	find := finder{n.Replicas.find.synced, lacking{n.Replicas.find.observed, other}}
+	if _, err := (&Replicas{find: find}).RemoveReplica(t.Context(), "vm", node, true, true); !errors.Is(err, ErrRefused) {
+		t.Errorf("the removal of the copy: %v", err)
+	}
+	_, hurt, err := (&Maintenance{find: find, cluster: n.cluster}).SetMaintenance(t.Context(), node, true, false, true)
+	if err != nil || !strings.Contains(strings.Join(hurt, ";"), "lost device") {
+		t.Errorf("maintenance: %q, %v", hurt, err)
 	}
 }

@@ -2,6 +2,7 @@ package status
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/twinsan/twinsan/lsfs/disks"
@@ -14,6 +15,28 @@ const EventDeviceFailed = "device-failed"
 
 // DeviceStalled is the state of a device that has not answered for some seconds.
 const DeviceStalled disks.State = "stalled"
+
+// missingBytes sums up the blocks that lost devices still hold.
+func missingBytes(devices []Device) (n uint64) {
+	for _, d := range devices {
+		if disks.State(d.State) == disks.Lost {
+			n += d.Live
+		}
+	}
+	return n
+}
+
+// NeededForRepair returns why a volume's copy on a node may hold blocks that no other good copy has, or "". Those
+// copies are in sync, but their nodes have lost devices.
+func NeededForRepair(s *Status, v *Volume, node string) string {
+	good := GoodBeside(v, node)
+	whole := func(name string) bool { m := MemberNamed(s, name); return m == nil || m.Missing == 0 }
+	here := func(r Replica) bool { return r.Node == node }
+	if len(good) == 0 || slices.ContainsFunc(good, whole) || !slices.ContainsFunc(v.Replicas, here) {
+		return ""
+	}
+	return fmt.Sprintf("node %s has not fetched all blocks of its lost device yet", good[0])
+}
 
 // deviceProblems judges the devices of a cluster.
 func deviceProblems(devices []Device) (list []Problem) {
@@ -29,7 +52,8 @@ func deviceProblems(devices []Device) (list []Problem) {
 				fmt.Sprintf("device %s of node %s was given up, and %s of its data is not repaired yet", d.UUID,
 					d.Node, vol.Size(d.Live)),
 				"these blocks have no second copy",
-				fmt.Sprintf("have them all read and repaired: twinsan scrub start %s --full-speed", d.Node)})
+				"keep the other nodes up: the blocks are being fetched from them. If the number does not fall: " +
+					"twinsan device list"})
 		case disks.OK:
 			if d.Damaged > 0 {
 				list = append(list, Problem{Healthy, "device-damages", name,

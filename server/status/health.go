@@ -29,6 +29,7 @@ func Merge(s *Status, replies map[replication.NodeID]reply) {
 		}
 		n.Version, n.Started, n.Pool, n.Scrub = r.Report.Version, r.Report.Started, r.Report.Pool, r.Report.Scrub
 		n.DataDir = r.Report.DataDir
+		n.Missing = missingBytes(r.Report.Devices)
 		n.Sessions = len(r.Report.Sessions)
 		for _, v := range r.Report.Volumes {
 			n.Traffic.add(v.Traffic)

@@ -218,6 +218,23 @@ func TestRiskOfTheQuorum(t *testing.T) {
 	}
 }
 
+// Copies that are in sync are no protection for the blocks that a lost device held.
+func TestRiskOfLostDevice(t *testing.T) {
+	for _, live := range []uint64{4096, 0} {
+		s, r := picture(), answers()
+		r[2].Report.Devices = []Device{{Node: "b", State: "lost", Live: live}}
+		Merge(s, r)
+		if s.Risk.Survives != (live == 0) || strings.Contains(s.Risk.Text, "node b lacks") == (live == 0) {
+			t.Errorf("%d bytes are missing: %+v", live, s.Risk)
+		}
+		for node, want := range map[string]bool{"a": live > 0, "b": false, "w": false} {
+			if why := NeededForRepair(s, &s.Volumes[0], node); (why != "") != want {
+				t.Errorf("%d bytes are missing, the copy on %s: %q", live, node, why)
+			}
+		}
+	}
+}
+
 // The stated risk of a problem is the effect of the next failure, and not more.
 func TestRiskOfProblems(t *testing.T) {
 	s, r := picture(), answers()

@@ -56,11 +56,15 @@ func RiskOf(s *Status) Risk {
 			data++
 		}
 	}
+	lacks := slices.IndexFunc(s.Nodes, func(n Member) bool { return n.Missing > 0 })
 	switch {
 	case data < 2:
 		r.Survives, r.Text = false, "the failure of the only node stops all I/O"
 	case r.Survives && stopped:
 		r.Survives, r.Text = false, "what is served survives the loss of any one node; some volumes are not"
+	case r.Survives && lacks >= 0:
+		r.Survives, r.Text = false, fmt.Sprintf("node %s lacks the blocks of a lost device: their reads fail if the "+
+			"other copies do", s.Nodes[lacks].Name)
 	case r.Survives:
 		r.Text = "survives the loss of any one node"
 	default:

@@ -156,6 +156,7 @@ type Member struct {
 	Scrub   *Scrub // nil: a witness, or no answer
 	Error   string // why it is not up, when known
 	DataDir *Room  // nil: no answer
+	Missing uint64 // bytes of blocks that lost devices held, and that are not fetched again yet
 	Silent  bool   // it runs, and does not report; its State is NodeDown
 }
 
