@@ -45,8 +45,8 @@ func TestAnnex(t *testing.T) {
 			fps[5] == fps[3] {
 			t.Fatal(fps, err)
 		}
-		blocks, buf := make([]dedup.Block, 6), make([]byte, 6*dedup.BlockSize)
-		if err := v.ReadReduced(ctx, at, blocks, buf); err != nil || blocks[5].Fingerprint != fps[5] {
+		blocks, err := readStored(v, at, 6)
+		if err != nil || blocks[5].Fingerprint != fps[5] {
 			t.Fatal(blocks, err)
 		}
 		if err := v.Repair(ctx, at+5, blocks[5]); err != nil {

@@ -2,7 +2,6 @@ package lsfs
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"testing"
 	"testing/synctest"
@@ -15,11 +14,10 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// TestCheckpointAfterDamage: a read meets damage that is wider than what it reads. A few seconds later a start no
-// longer needs the damaged place.
+// TestCheckpointAfterDamage: a read meets damage that is wider than the read. A few seconds later a start no longer
+// needs the damaged place.
 func TestCheckpointAfterDamage(t *testing.T) {
 	const blocks = 40
-	content := func(i uint64) []byte { return noise(i + 1) }
 	page := func(read func(*testing.T, *Store)) func(*testing.T, *rig, *Store) {
 		return func(t *testing.T, r *rig, s *Store) {
 			if err := errors.Join(s.checkpoint(), s.checkpoint()); err != nil {
@@ -42,16 +40,15 @@ func TestCheckpointAfterDamage(t *testing.T) {
 			if err := s.Volume(1).Read(t.Context(), 0, make([]byte, dedup.BlockSize)); !errors.As(err, &damage) {
 				t.Fatalf("the damaged block: %v", err)
 			}
-			intact, _ := newClient(t, s).reduce(content(0), false)
+			intact, _ := newClient(t, s).reduce(noiseAt(0), false)
 			if err := s.Volume(1).Repair(t.Context(), 0, intact); err != nil {
 				t.Fatal(err)
 			}
 		},
-		"a page, and then its parity": page(func(t *testing.T, s *Store) { mustRead(t, s.Volume(1), blocks, content) }),
+		"a page, and then its parity": page(func(t *testing.T, s *Store) { mustRead(t, s.Volume(1), blocks, noiseAt) }),
 		"the same in a walk of the maps": page(func(t *testing.T, s *Store) {
-			unhurried := func(context.Context, int, time.Duration) error { return nil }
-			if err := (core{s}).eachMapLeaf(t.Context(), unhurried, func(vol.ID, uint64, uint32, []byte) {}); err != nil {
-				t.Fatal(err)
+			if len(placesOf(t, s, 1)) != 1 {
+				t.Fatal("the walk has not read the page")
 			}
 		}),
 	} {
@@ -67,7 +64,7 @@ func TestCheckpointAfterDamage(t *testing.T) {
 				mustClose(t, s)
 				s = after.start()
 				defer mustClose(t, s)
-				mustRead(t, s.Volume(1), blocks, content)
+				mustRead(t, s.Volume(1), blocks, noiseAt)
 			})
 		})
 	}

@@ -71,6 +71,8 @@
 //	background.go duplicates.go  merging blocks that are stored twice
 //	scrub.go scrubpass.go        passes that verify all that is stored, and repair it; their phases:
 //	scrubpages.go refcheck.go scrubblocks.go scrubcommits.go scrubproof.go
+//	repair.go                    replacing damaged blocks by intact copies, for these two:
+//	scrubrepair.go refetch.go    the blocks that a scrub finds; those of a device that was given up
 //	explain.go                   what the bytes of a pool are used for
 //	check.go rest.go dump.go     verifying all counters while operations wait; printing the store for people
 //	salvage.go adopt.go          beginning a pool anew with the blocks of the remaining devices

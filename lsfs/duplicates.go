@@ -262,28 +262,22 @@ func (f *mergeRun) merge(ctx context.Context) error {
 	})
 	defer w.close()
 	holders := f.core.holders()
-	for n, v := range holders {
-		for i := uint64(0); i != ^uint64(0); {
-			next, err := w.step(ctx, v, -1, i)
-			if err != nil {
-				return err
-			}
-			i = next
-			if len(f.words) == 0 {
-				continue
-			}
-			began := time.Now()
-			ended, err := f.mergeWords(ctx, v.id)
-			if err != nil {
-				return err
-			}
-			if left -= ended; left <= 0 {
-				return nil
-			}
-			f.rest(time.Since(began))
+	n := 0
+	err := w.eachLiveLeaf(ctx, holders, func(v *Volume) (more bool, err error) {
+		for ; holders[n] != v; n++ {
+			f.merger.at(0.5 + float64(n+1)/float64(len(holders))/2)
 		}
-		w.inside = w.inside[:0]
-		f.merger.at(0.5 + float64(n+1)/float64(len(holders))/2)
+		if len(f.words) == 0 {
+			return true, nil
+		}
+		began := time.Now()
+		ended, err := f.mergeWords(ctx, v.id)
+		f.rest(time.Since(began))
+		left -= ended
+		return left > 0, err
+	})
+	if err != nil || left <= 0 {
+		return err
 	}
 	return w.unreadable
 }

@@ -399,7 +399,7 @@ func TestGroupDamage(t *testing.T) {
 			t.Fatalf("member %d: %v", at, err)
 		}
 	}
-	if err := s.Volume(1).ReadReduced(ctx, vol.BlockNo(members[0]), make([]dedup.Block, 1), buf); err == nil {
+	if _, err := readStored(s.Volume(1), vol.BlockNo(members[0]), 1); err == nil {
 		t.Fatal("a damaged block goes to another node")
 	}
 	if r, err := s.check(ctx, true); err != nil || r.Count != dedup.PackedBlocks-1 {
@@ -423,7 +423,7 @@ func TestGroupDamage(t *testing.T) {
 		t.Fatal(err)
 	}
 	mustHold(t, s.Volume(1), members[5], 1, prose)
-	s.SetDonor(func(_ context.Context, fp dedup.Fingerprint, _ []Place) (dedup.Block, error) {
+	s.setBlockDonor(func(_ context.Context, fp dedup.Fingerprint, _ []Place) (dedup.Block, error) {
 		for _, at := range members {
 			if list[at].Fingerprint == fp {
 				return repair(at), nil
@@ -683,12 +683,13 @@ func TestGroupTiers(t *testing.T) {
 	for n := range uint64(blocks) {
 		numbers[red.Fingerprint(prose(n))] = n
 	}
-	s.SetDonor(func(_ context.Context, fp dedup.Fingerprint, _ []Place) (dedup.Block, error) {
+	s.setBlockDonor(func(_ context.Context, fp dedup.Fingerprint, _ []Place) (dedup.Block, error) {
 		enc, data := red.Encode(make([]byte, 0, dedup.EncodeRoom), prose(numbers[fp]), true)
 		return dedup.Block{Fingerprint: fp, Encoding: enc, Data: data, Sum: dedup.Sum(data)}, nil
 	})
-	if last := mustScrub(t, s); last.Damaged < uint64(len(now)) || last.Repaired != last.Damaged || last.Counters != 0 {
-		t.Fatalf("%d were in groups: %+v", len(now), last)
+	// The refetcher works beside the scrub.
+	if last := mustScrub(t, s); last.Lost != 0 || last.Counters != 0 || s.Stats().Repairs < int64(len(now)) {
+		t.Fatalf("%d were in groups, %d are repaired: %+v", len(now), s.Stats().Repairs, last)
 	}
 	mustHold(t, s.Volume(1), 0, blocks, prose)
 	mustCheck(t, s)

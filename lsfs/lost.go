@@ -10,8 +10,8 @@ import (
 // An administrator can give up a device that has failed for good (Config.Forget). The pool then opens without the
 // device, if it held no metadata and no part of the log. This is normally true of a capacity device, which holds only
 // cold blocks. Reads find the blocks of the device damaged, and they are repaired from another replica like all damaged
-// blocks (Volume.Repair). So only the content of the failed device travels between nodes. When none of its blocks is
-// missing any more, the device leaves the pool's list.
+// blocks (Volume.Repair); the refetcher gets all the others. So only the content of the failed device travels between
+// nodes. When none of its blocks is missing any more, the device leaves the pool's list.
 
 // explainLost adds cause and remedy to an error of a start, if the error comes from a device that was given up.
 func explainLost(err error) error {
@@ -35,8 +35,8 @@ func (s *state) leaveLost(news news) error {
 		}
 		news.Error("a device was given up", "device", d.ID.String(), "bytes", live)
 		news.event(Event{Code: "device-lost",
-			Text: fmt.Sprintf("device %s was given up: %d bytes of blocks that stood there are repaired from the "+
-				"other node as they are read or scrubbed", d.ID, live)})
+			Text: fmt.Sprintf("device %s was given up: %d bytes of blocks that stood there are being fetched "+
+				"from the other node", d.ID, live)})
 	}
 	return nil
 }

@@ -229,7 +229,7 @@ func TestLostModel(t *testing.T) {
 			t.Fatal(err)
 		}
 		red := dedup.NewReducer(testKey)
-		s.SetDonor(func(_ context.Context, fp dedup.Fingerprint, _ []Place) (dedup.Block, error) {
+		s.setBlockDonor(func(_ context.Context, fp dedup.Fingerprint, _ []Place) (dedup.Block, error) {
 			for n := uint64(1); n <= 60; n++ {
 				if red.Fingerprint(pattern(n)) == fp {
 					enc, data := red.Encode(make([]byte, 0, dedup.EncodeRoom), pattern(n), true)
@@ -306,7 +306,7 @@ func TestLostBlocks(t *testing.T) {
 		t.Fatalf("healed by nobody: %v", s.Scrub().Lost)
 	}
 	flip() // back
-	s.SetDonor(func(_ context.Context, fp dedup.Fingerprint, at []Place) (dedup.Block, error) {
+	s.setBlockDonor(func(_ context.Context, fp dedup.Fingerprint, at []Place) (dedup.Block, error) {
 		b, _ := newClient(t, s).reduce(pattern(3), false)
 		if b.Fingerprint != fp || !slices.Equal(at, []Place{{1, 5, 1}}) {
 			return b, ErrNotFound

@@ -231,7 +231,7 @@ func TestModel(t *testing.T) {
 			case k == 41:
 				// Reads would refuse what is damaged until scrub has been there.
 				quiet()
-				s.SetDonor(donor)
+				s.setBlockDonor(donor)
 				rotSome(s, r, rng)
 				s.StartScrub(true)
 				if err := s.WaitScrub(ctx); err != nil {

@@ -251,42 +251,6 @@ func (v *Volume) tryResolve(rc *readContext, first uint64, count int, index []ui
 	return nil
 }
 
-// ReadReduced fills dst with the blocks from start on in their stored form; holes are dedup.Zero. The blocks' Data
-// lies in buf, which has 4096 bytes for each. Checksums are verified.
-func (v *Volume) ReadReduced(ctx context.Context, start vol.BlockNo, dst []dedup.Block, buf []byte) error {
-	s := v.s
-	if len(buf) < len(dst)*dedup.BlockSize {
-		return fmt.Errorf("read of %d blocks into %d bytes: %w", len(dst), len(buf), ErrRange)
-	}
-	rc, err := s.lease(ctx)
-	if err != nil {
-		return err
-	}
-	defer s.giveBack(rc)
-	for at := 0; at < len(dst); at += readBlocks {
-		n := min(readBlocks, len(dst)-at)
-		first := uint64(start) + uint64(at)
-		err := v.resolve(ctx, rc, first, n, func(i int, bid BID) bool {
-			if bid == 0 {
-				dst[at+i] = dedup.Block{}
-			}
-			return false
-		})
-		if err != nil {
-			return err
-		}
-		err = s.fetchAll(rc, origin{v.id, first}, func(l *located, stored []byte) error {
-			i := at + l.index
-			dst[i], err = rc.portable(l, stored, buf[i*dedup.BlockSize:])
-			return err
-		})
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // Fingerprints fills dst with the fingerprints of the blocks from start on, zero for holes.
 func (v *Volume) Fingerprints(ctx context.Context, start vol.BlockNo, dst []dedup.Fingerprint) error {
 	s := v.s
@@ -378,22 +342,35 @@ func (v *Volume) Repair(ctx context.Context, no vol.BlockNo, b dedup.Block) erro
 	if dedup.NewReducer(s.cfg.Key).Fingerprint(plain[:]) != b.Fingerprint {
 		return fmt.Errorf("repair volume %d block %d: %w: %w", v.id, no, ErrInvalidOp, errFingerprint)
 	}
-	if err = s.replaceDamaged(l.bid, l.e.Addr, &b); errors.Is(err, errNoRoom) {
+	if err = s.replaceDamaged(intactCopy{l.bid, l.e.Addr, b}); errors.Is(err, errNoRoom) {
 		s.l1.Put(uint64(l.bid), plain[:])
 		return fmt.Errorf("repair volume %d block %d: %w", v.id, no, ErrNoSpace)
 	}
 	return err
 }
 
-// replaceDamaged stores an intact copy of a block that is damaged at an address, and puts the block back into the
-// index: new writes may refer to it again.
-func (s *Store) replaceDamaged(bid BID, at format.Addr, b *dedup.Block) error {
-	err := s.post(&task{kind: taskMove, moves: []move{{bid: bid, old: at, sum: b.Sum, enc: b.Encoding, data: b.Data}}})
-	if err == nil {
-		s.index.Insert(&b.Fingerprint, bid.slot())
-		s.stats.damage.repairs.Add(1)
+// intactCopy is the content for a block that is damaged at an address.
+type intactCopy struct {
+	bid BID
+	at  format.Addr
+	dedup.Block
+}
+
+// replaceDamaged stores intact copies of blocks, and puts the blocks back into the index: new writes may refer to them
+// again.
+func (s *Store) replaceDamaged(list ...intactCopy) error {
+	moves := make([]move, len(list))
+	for i, c := range list {
+		moves[i] = move{bid: c.bid, old: c.at, sum: c.Sum, enc: c.Encoding, data: c.Data}
 	}
-	return err
+	if err := s.post(&task{kind: taskMove, moves: moves}); err != nil {
+		return err
+	}
+	for i := range list {
+		s.index.Insert(&list[i].Fingerprint, list[i].bid.slot())
+	}
+	s.stats.damage.repairs.Add(int64(len(list)))
+	return nil
 }
 
 // ChangedChunks lists, in ascending order, the chunks that an operation with a sequence above since has touched. After

@@ -9,9 +9,10 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// ReadChosen works like ReadReduced, but reads only some of the blocks from start on: up to 256, anywhere in the volume
-// or all in its annex. index lists their distances from start in ascending order. The devices get all reads at once,
-// and blocks that are stored beside each other are one read. Data of dst[k] lies in buf from 4096*k on.
+// ReadChosen fills dst with some of the blocks from start on in their stored form, and verifies their checksums; holes
+// are dedup.Zero. They are up to 256, anywhere in the volume or all in its annex. index lists their distances from
+// start in ascending order. The devices get all reads at once, and blocks that are stored beside each other are one
+// read. Data of dst[k] lies in buf from 4096*k on.
 func (v *Volume) ReadChosen(ctx context.Context, start vol.BlockNo, index []uint32, dst []dedup.Block,
 	buf []byte) error {
 	s, n := v.s, len(index)

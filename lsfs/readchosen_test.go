@@ -1,6 +1,7 @@
 package lsfs
 
 import (
+	"context"
 	"errors"
 	"math/rand/v2"
 	"slices"
@@ -35,8 +36,7 @@ func TestReadChosen(t *testing.T) {
 	var dst [readBlocks]dedup.Block
 	buf := device.AlignedBuffer(readBlocks * dedup.BlockSize)
 	defer device.FreeAligned(buf)
-	var one [1]dedup.Block
-	single := make([]byte, dedup.BlockSize)
+	got, want := make([]byte, dedup.BlockSize), make([]byte, dedup.BlockSize)
 	for range 200 {
 		start := vol.BlockNo(rng.IntN(600))
 		first := uint32(rng.IntN(100))
@@ -51,12 +51,13 @@ func TestReadChosen(t *testing.T) {
 			t.Fatal(err)
 		}
 		for k, i := range index {
-			if err := v.ReadReduced(t.Context(), start+vol.BlockNo(i), one[:], single); err != nil {
+			b := &dst[k]
+			if err := errors.Join(v.Read(t.Context(), (uint64(start)+uint64(i))*dedup.BlockSize, want),
+				dedup.Verify(b), dedup.Decode(got, b.Encoding, b.Data)); err != nil {
 				t.Fatal(err)
 			}
-			if got, want := dst[k], one[0]; got.Fingerprint != want.Fingerprint || got.Encoding != want.Encoding ||
-				got.Sum != want.Sum || !slices.Equal(got.Data, want.Data) {
-				t.Fatalf("block %d of %d: %v, want %v", k, len(index), got.Fingerprint, want.Fingerprint)
+			if !slices.Equal(got, want) || b.Encoding != dedup.Zero && b.Fingerprint != c.red.Fingerprint(want) {
+				t.Fatalf("block %d of %d differs", k, len(index))
 			}
 			if d := dst[k].Data; len(d) > 0 && &d[0] != &buf[k*dedup.BlockSize] {
 				t.Fatalf("block %d does not lie in its place", k)
@@ -69,4 +70,21 @@ func TestReadChosen(t *testing.T) {
 		}
 	}
 	mustClose(t, s)
+}
+
+// readStored returns n blocks in their stored form.
+func readStored(v *Volume, start vol.BlockNo, n int) (blocks []dedup.Block, err error) {
+	blocks = make([]dedup.Block, n)
+	for part := range slices.Chunk(blocks, readBlocks) {
+		index := make([]uint32, len(part))
+		for i := range index {
+			index[i] = uint32(i)
+		}
+		buf := make([]byte, len(part)*dedup.BlockSize)
+		if err := v.ReadChosen(context.Background(), start, index, part, buf); err != nil {
+			return nil, err
+		}
+		start += readBlocks
+	}
+	return blocks, nil
 }

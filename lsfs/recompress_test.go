@@ -180,8 +180,8 @@ func TestRecompress(t *testing.T) {
 		if err := v.Read(ctx, 0, buf); err != nil {
 			t.Fatal(err)
 		}
-		reduced, raw := make([]dedup.Block, blocks), make([]byte, blocks*dedup.BlockSize)
-		if err := v.ReadReduced(ctx, 0, reduced, raw); err != nil {
+		reduced, err := readStored(v, 0, blocks)
+		if err != nil {
 			t.Fatal(err)
 		}
 		var plain [dedup.BlockSize]byte

@@ -239,7 +239,6 @@ func (k *refCheck) correct(wrong []wrongCount) (corrected, error) {
 	}
 	done, err := k.core.correctCounts(wrong)
 	for _, b := range done.dead {
-		k.pass.damaged(1, false)
 		k.dead(suspect{bid: b, nowhere: true})
 	}
 	k.pass.note(func(r *ScrubResult) { r.Counters += uint64(len(done.wrong)) })

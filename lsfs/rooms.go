@@ -3,7 +3,9 @@ package lsfs
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 
+	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/catalogue"
 )
 
@@ -16,7 +18,10 @@ type rooms struct {
 		refs    refCheck
 		blocks  blockScrub
 		commits commitScrub
+		repairs scrubRepairs
 	}
+	donor      atomic.Pointer[Donor]
+	refetcher  refetcher
 	cleaner    cleaner
 	coldness   coldness
 	drainer    drainer
@@ -34,7 +39,13 @@ func (r *rooms) furnish(s *Store, c *Config) {
 	r.furnishScrub(s, c)
 	r.furnishCleaner(s, c)
 	r.furnishMerger(s, c)
+	r.refetcher = refetcher{repairer: r.repairer(s), store: core{s}, segs: s.segs, news: s.news}
+	r.refetcher.life, r.refetcher.end = context.WithCancel(context.Background())
 	r.explaining = make(chan struct{}, 1)
+}
+
+func (r *rooms) repairer(s *Store) repairer {
+	return repairer{core: core{s}, donor: &r.donor, red: dedup.NewReducer(s.cfg.Key)}
 }
 
 func (r *rooms) furnishScrub(s *Store, c *Config) {
@@ -43,10 +54,12 @@ func (r *rooms) furnishScrub(s *Store, c *Config) {
 	k.doubts, k.news = &s.doubts, news
 	k.init(c, s.Failure, s.segs.Live)
 	p.pages = pageScrub{core: inside, pass: pass, segs: s.segs, news: news}
+	p.repairs = scrubRepairs{repairer: r.repairer(s), mark: inside.markDamaged, pass: pass, segs: s.segs, news: news,
+		lost: &s.lost}
+	p.blocks = blockScrub{core: inside, pass: pass, segs: s.segs, news: news, repairs: &p.repairs, key: c.Key}
 	b := &p.blocks
-	b.core, b.pass, b.segs, b.news, b.lost, b.key = inside, pass, s.segs, news, &s.lost, c.Key
 	p.refs = refCheck{core: inside, pass: pass, segs: s.segs, news: news, doubts: &s.doubts, lost: &s.lost,
-		dead: b.remember, least: windowLeast}
+		dead: p.repairs.remember, least: windowLeast}
 	p.commits = commitScrub{core: inside, pass: pass, segs: s.segs, blocks: b}
 	k.phases = map[ScrubPhase]func(context.Context) error{
 		ScrubSuperblocks: p.pages.superblocks,
@@ -55,7 +68,7 @@ func (r *rooms) furnishScrub(s *Store, c *Config) {
 		ScrubBlocks:      b.blocks,
 		ScrubCommits:     p.commits.commits,
 	}
-	k.begin, k.finish, k.checkpoint = b.begin, b.finish, inside.checkpoint
+	k.begin, k.settle, k.checkpoint = p.repairs.begin, p.repairs.settle, inside.checkpoint
 	k.retry = func(ctx context.Context) { b.retry(ctx, inside.lostNow()) }
 }
 
@@ -97,10 +110,12 @@ func (r *rooms) furnishMerger(s *Store, c *Config) {
 // start runs the rooms. They end after the store's stop is closed and end was called.
 func (r *rooms) start(s *Store) {
 	trim := newTrimmer(s)
-	for _, loop := range []func(){r.cleaner.loop, trim.loop, func() { r.merger.loop(s.stop) }, func() {
+	merge := func() { r.merger.loop(s.stop) }
+	scrub := func() {
 		r.scrub.loop(s.stop)
 		r.phases.blocks.close()
-	}} {
+	}
+	for _, loop := range []func(){r.cleaner.loop, trim.loop, r.refetcher.loop, merge, scrub} {
 		s.running.Go(loop)
 	}
 	for range aheadAtOnce {
@@ -120,6 +135,7 @@ func (r *rooms) startL2(s *Store) {
 
 func (r *rooms) end() {
 	r.scrub.end()
+	r.refetcher.end()
 	r.merger.stopNow()
 }
 
@@ -135,7 +151,7 @@ func newTrimmer(s *Store) *trimmer {
 }
 
 // SetDonor sets the source of intact copies from other replicas. Until then blocks are repaired only from this node.
-func (s *Store) SetDonor(d Donor) { s.rooms().phases.blocks.donor.Store(&d) }
+func (s *Store) SetDonor(d Donor) { s.rooms().donor.Store(&d) }
 
 // StartScrub begins a pass now, or continues an interrupted one. With fullSpeed the pass takes all the device time
 // that it can get. StartScrub does not wait.

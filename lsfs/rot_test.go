@@ -295,7 +295,7 @@ func TestRot(t *testing.T) {
 		enc, data := red.Encode(make([]byte, 0, dedup.EncodeRoom), rotBlock(numbers[fp]), true)
 		return dedup.Block{Fingerprint: fp, Encoding: enc, Data: data, Sum: dedup.Sum(data)}, nil
 	}
-	r.SetDonor(donor)
+	r.setBlockDonor(donor)
 	page := device.AlignedBuffer(format.PageSize)
 	defer device.FreeAligned(page)
 	r.rooms().scrub.full = true
@@ -373,13 +373,11 @@ func TestRot(t *testing.T) {
 				}
 				r.image.FlipBit(off, bit)
 				r.l1.Remove(uint64(x.block.bid))
-				places := map[BID][]Place{x.block.bid: nil}
+				var places []Place
 				if blocks%8 == 0 {
-					if err := r.rooms().phases.blocks.findPlaces(ctx, places); err != nil {
-						t.Fatal(err)
-					}
+					places = placesOf(t, r.Store, x.block.bid)
 				}
-				for _, p := range places[x.block.bid] {
+				for _, p := range places {
 					var ce *CorruptError
 					err := r.Volume(p.Volume).Read(ctx, uint64(p.Start)*dedup.BlockSize, buf)
 					if !errors.As(err, &ce) || ce.BID != x.block.bid {
@@ -410,7 +408,7 @@ func TestRot(t *testing.T) {
 					after.Repaired != before.Repaired+uint64(len(hurt)) {
 					t.Fatalf("block %d: %+v after %+v", x.block.bid, after, before)
 				}
-				for _, p := range places[x.block.bid] {
+				for _, p := range places {
 					if err := r.Volume(p.Volume).Read(ctx, uint64(p.Start)*dedup.BlockSize, buf); err != nil ||
 						!bytes.Equal(buf, rotBlock(r.content[p.Volume-1][p.Start])) {
 						t.Fatalf("%v after the repair: %v", p, err)
@@ -509,7 +507,7 @@ func TestRot(t *testing.T) {
 	if r.Store, err = Open(ctx, r.cfg); err != nil {
 		t.Fatal(err)
 	}
-	r.SetDonor(donor)
+	r.setBlockDonor(donor)
 	r.StartScrub(true)
 	if err := r.WaitScrub(ctx); err != nil {
 		t.Fatal(err)

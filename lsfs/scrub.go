@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"sync"
 	"time"
-
-	"github.com/twinsan/twinsan/dedup"
 )
 
 // A scrub reads everything that is in use from the devices, past all caches, and proves it: superblocks, root, page
@@ -19,14 +17,11 @@ import (
 //	   ^--------------------------- Stop, from anywhere ----------------------------+
 //
 // A pass goes slowly: fast enough to end within the interval, and at least at scrubFloor. Unless it runs at full
-// speed, it keeps the devices busy for at most one part in scrubShare of the time.
+// speed, it keeps the devices busy for at most one part in scrubShare of the time. So a large pool is nearly always in
+// a pass, and nothing urgent may wait for its end.
 
-const (
-	// scrubLostMax bounds the unrepaired blocks that a pass remembers; further ones are only counted.
-	scrubLostMax = 4096
-	// scrubAgain is the time until the next pass if the last one left the store unable to free space.
-	scrubAgain = time.Hour
-)
+// scrubAgain is the time until the next pass if the last one left the store unable to free space.
+const scrubAgain = time.Hour
 
 // Progress of a pass, from 0 to 1, at the end of a phase: reading blocks is nearly all of it.
 const (
@@ -35,22 +30,15 @@ const (
 	doneBlocks     = 0.97
 )
 
-// Donor returns an intact copy of a block from another replica. places, which may be empty, lists some of the block's
-// places in volumes. The caller verifies the answer against the fingerprint. Donor may block; one goroutine calls it
-// at a time.
-type Donor func(ctx context.Context, fp dedup.Fingerprint, places []Place) (dedup.Block, error)
-
 // scrubber begins passes when they are due or asked for, and takes them through their phases.
 type scrubber struct {
 	scrubPass  // mu guards the fields below as well
-	doubts     *doubts
 	news       news
 	now        func() time.Time
 	phases     map[ScrubPhase]func(context.Context) error
 	begin      func()                      // before a pass
-	finish     func(context.Context) error // ends a pass
+	settle     func(context.Context) error // after each phase
 	checkpoint func() error                // makes repairs durable
-	retry      func(context.Context)       // looks once a minute for copies of lost blocks
 
 	cond    sync.Cond // signalled at the end of a pass
 	asked   bool      // a pass shall begin now
@@ -144,7 +132,7 @@ func (k *scrubber) due() time.Time {
 
 // loop runs passes when they are due or asked for, until stop is closed.
 func (k *scrubber) loop(stop <-chan struct{}) {
-	tick := time.NewTicker(time.Minute)
+	tick := time.NewTicker(retryEvery)
 	defer tick.Stop()
 	for ticked := false; ; {
 		k.mu.Lock()
@@ -190,30 +178,29 @@ func (k *scrubber) loop(stop <-chan struct{}) {
 // run takes a pass from its current phase to the end.
 func (k *scrubber) run(ctx context.Context) error {
 	k.mu.Lock()
-	if k.state.Phase == ScrubIdle {
+	// Space is freed again only after the counts are proven, so a pass that is beyond them begins anew.
+	if k.state.Phase == ScrubIdle || k.doubts.low.Load() && k.state.Phase.after(ScrubReferences) {
 		k.state.Phase, k.state.Next, k.done = scrubOrder[0], 0, 0
 		k.state.Current = ScrubResult{Started: k.now()}
 		k.begin()
 		k.begunAt = 0
 		k.doubts.high.Store(false)
 	}
-	phase := k.state.Phase
+	k.retryAt = time.Now().Add(retryEvery)
+	from, next := k.state.Phase, k.state.Next
 	k.mu.Unlock()
-	on := false
-	for i, p := range scrubOrder {
-		if on = on || p == phase; !on {
+	for _, p := range scrubOrder {
+		if from.after(p) {
 			continue
 		}
-		k.step(p, func(st *ScrubState) { st.Phase = p })
+		k.enter(p, next)
+		next = 0
 		if err := k.phases[p](ctx); err != nil {
 			return err
 		}
-		if i+1 < len(scrubOrder) {
-			k.step(scrubOrder[i+1], func(st *ScrubState) { st.Next = 0 })
+		if err := k.settle(ctx); err != nil {
+			return err
 		}
-	}
-	if err := k.finish(ctx); err != nil {
-		return err
 	}
 	if err := k.secure(); err != nil {
 		return err

@@ -392,7 +392,7 @@ func TestScrubWithoutDonor(t *testing.T) {
 	c.must(c.write(7, 3, 20, pattern(3)))
 	var asked []Place
 	wrong := true
-	s.SetDonor(func(_ context.Context, want dedup.Fingerprint, places []Place) (dedup.Block, error) {
+	s.setBlockDonor(func(_ context.Context, want dedup.Fingerprint, places []Place) (dedup.Block, error) {
 		if want != fp {
 			t.Errorf("asked for %x", want)
 		}

@@ -4,9 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/twinsan/twinsan/dedup"
@@ -15,20 +13,17 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// blockScrub reads every stored block, and replaces a damaged one by an intact copy: from RAM, from an equal block of
-// this pool, or from another replica. It is for one goroutine.
+// blockScrub reads every stored block, and has the damaged ones repaired. It is for one goroutine.
 type blockScrub struct {
-	core  blockStore
-	pass  *scrubPass
-	segs  *disks.Segments
-	news  news
-	donor atomic.Pointer[Donor]
-	lost  *lostList
+	core    blockStore
+	pass    *scrubPass
+	segs    *disks.Segments
+	news    news
+	repairs *scrubRepairs
 
-	key     dedup.Key
-	prover  *prover // made at first use
-	list    []suspect
-	unfixed []suspect // damaged blocks without an intact copy so far
+	key    dedup.Key
+	prover *prover // made at first use
+	list   []suspect
 }
 
 // blockStore is what a scrub of blocks needs of the store.
@@ -37,12 +32,6 @@ type blockStore interface {
 	entriesEnd() uint64
 	entry(b BID, e *format.Entry, f func()) (alive bool, err error)
 	blockAt(v vol.ID, no vol.BlockNo) (l suspect, err error)
-	eachMapLeaf(ctx context.Context, throttle readThrottle,
-		f func(v vol.ID, first uint64, leaf uint32, data []byte)) error
-	cachedBlock(b BID, block []byte) bool
-	ReadFingerprint(ctx context.Context, fp *dedup.Fingerprint, buf []byte) (dedup.Block, error)
-	replaceDamaged(b BID, at format.Addr, by *dedup.Block) error
-	markDamaged(l *suspect) error
 	moveBlocks(moves []move) error
 	report(e *CorruptError) error
 }
@@ -86,14 +75,17 @@ func (k *blockScrub) blocks(ctx context.Context) error {
 		if err := k.pass.throttle(ctx, n, time.Since(start)); err != nil {
 			return err
 		}
+		if k.repairs.due() {
+			if err := k.repairs.settle(ctx); err != nil {
+				return err
+			}
+		}
 		end := k.core.entriesEnd()
+		k.pass.pin(len(k.repairs.waiting) > 0)
 		k.pass.at(min(i, roundUpTo(end, format.EntriesPerPage)), end, doneReferences, doneBlocks)
 	}
 	return nil
 }
-
-// begin forgets the damaged blocks of the pass before.
-func (k *blockScrub) begin() { k.unfixed = k.unfixed[:0] }
 
 // hold lists the blocks of a page of identities and holds their segments. It returns their stored bytes. The caller has
 // Store.mu.
@@ -119,10 +111,13 @@ func (k *blockScrub) hold(first BID, page []byte) (bytes int) {
 
 // prove reads blocks whose segments are held, and repairs the damaged ones. It returns the bytes that it read.
 func (k *blockScrub) prove(ctx context.Context, list []suspect) int {
-	return k.open().prove(list, func(l *suspect, found uint32, why error) {
+	var wrong []repair
+	n := k.open().prove(list, func(l *suspect, found uint32, why error) {
 		l.wrong = true
-		k.mend(ctx, l, found, why)
+		wrong = append(wrong, k.damaged(l, found, why))
 	})
+	k.repairs.mend(ctx, wrong)
+	return n
 }
 
 // storeWell stores again those blocks that are marked as damaged but were read intact: that removes the mark.
@@ -134,145 +129,12 @@ func (k *blockScrub) storeWell(ctx context.Context, list []suspect) error {
 	return nil // the next pass does it
 }
 
-// mend replaces a damaged block by an intact copy, or else remembers it for the end of the pass. found is the checksum
-// of the stored bytes.
-func (k *blockScrub) mend(ctx context.Context, l *suspect, found uint32, why error) {
+// damaged reports a block, and returns its repair. found is the checksum of the stored bytes.
+func (k *blockScrub) damaged(l *suspect, found uint32, why error) repair {
 	if !errors.Is(why, errLost) { // a block that was lost before says nothing about the device
 		_ = k.core.report(corruptBlockOf(k.segs, l.bid, &l.e, found, why))
 	}
-	switch err := k.replace(ctx, l, nil); {
-	case err == nil:
-		k.pass.damaged(1, true)
-		return
-	case errors.Is(err, errNoRoom):
-		k.pass.damaged(1, false) // there is an intact copy, but no room: the next pass tries again
-		return
-	}
-	k.pass.damaged(1, false)
-	k.remember(*l)
-}
-
-// remember keeps a damaged block for the end of the pass.
-func (k *blockScrub) remember(l suspect) {
-	if len(k.unfixed) < scrubLostMax {
-		k.unfixed = append(k.unfixed, l)
-		return
-	}
-	k.pass.note(func(r *ScrubResult) { r.Lost++ })
-}
-
-// replace stores an intact copy of a block: from the cache, from this pool, or from another replica.
-func (k *blockScrub) replace(ctx context.Context, l *suspect, places []Place) error {
-	var plain [dedup.BlockSize]byte
-	red := k.open().red
-	if k.core.cachedBlock(l.bid, plain[:]) && red.Fingerprint(plain[:]) == l.e.Fingerprint {
-		enc, data := red.Encode(make([]byte, 0, dedup.EncodeRoom), plain[:], l.e.Encoding != dedup.Raw)
-		return k.put(l, dedup.Block{Fingerprint: l.e.Fingerprint, Encoding: enc, Data: data, Sum: dedup.Sum(data)})
-	}
-	if l.e.Lost() { // an equal block may have been written since
-		if b, err := k.core.ReadFingerprint(ctx, &l.e.Fingerprint, plain[:]); err == nil {
-			return k.put(l, b)
-		}
-	}
-	donor := k.donor.Load()
-	if donor == nil || l.e.Fingerprint == (dedup.Fingerprint{}) { // a missing identity has no fingerprint
-		return ErrNotFound
-	}
-	b, err := (*donor)(ctx, l.e.Fingerprint, places)
-	if err != nil {
-		return err
-	}
-	if err := dedup.Verify(&b); err != nil || len(b.Data) == 0 {
-		return fmt.Errorf("the copy of another replica: %w", errors.Join(errChecksum, err))
-	}
-	if err := dedup.Decode(plain[:], b.Encoding, b.Data); err != nil {
-		return err
-	}
-	if red.Fingerprint(plain[:]) != l.e.Fingerprint {
-		return fmt.Errorf("the copy of another replica: %w", errFingerprint)
-	}
-	return k.put(l, b)
-}
-
-func (k *blockScrub) put(l *suspect, b dedup.Block) error {
-	err := k.core.replaceDamaged(l.bid, l.e.Addr, &b)
-	if err == nil {
-		n := l.e.Addr.Segment()
-		k.news.event(Event{Code: "block-repaired",
-			Text: fmt.Sprintf("block %d at segment %d offset %d of %s was damaged and is replaced by an intact copy",
-				l.bid, n, l.e.Addr.Offset(), k.segs.Path(n))})
-	}
-	return err
-}
-
-// finish ends a pass: it finds the places of all unrepaired blocks in volumes, tries once more with these places, and
-// reports the remaining blocks as lost.
-func (k *blockScrub) finish(ctx context.Context) error {
-	if len(k.unfixed) == 0 {
-		return nil
-	}
-	wanted := make(map[BID][]Place, len(k.unfixed))
-	for _, l := range k.unfixed {
-		wanted[l.bid] = nil
-	}
-	if err := k.findPlaces(ctx, wanted); err != nil {
-		return err
-	}
-	for i := range k.unfixed {
-		l := &k.unfixed[i]
-		places := wanted[l.bid]
-		if len(places) == 0 {
-			continue // overwritten since
-		}
-		switch err := k.replace(ctx, l, places); {
-		case err == nil:
-			k.pass.note(func(r *ScrubResult) { r.Repaired++ })
-			continue
-		case errors.Is(err, errNoRoom):
-			continue
-		}
-		k.pass.note(func(r *ScrubResult) { r.Lost++ })
-		if err := k.core.markDamaged(l); err != nil {
-			return err
-		}
-		for _, p := range places {
-			k.lost.note(p)
-		}
-		k.news.event(Event{Code: "block-lost",
-			Text: fmt.Sprintf("a damaged block has no intact copy in reach: %v (and as many as share it)", places),
-			Err:  corruptAt(k.segs, "block", l.e.Addr, l.e.Sum, 0, nil)})
-	}
-	k.unfixed = k.unfixed[:0]
-	return nil
-}
-
-// placesMax bounds the places that findPlaces lists for one block.
-const placesMax = 16
-
-// findPlaces walks all maps and lists the places of the wanted identities.
-func (k *blockScrub) findPlaces(ctx context.Context, wanted map[BID][]Place) error {
-	err := k.core.eachMapLeaf(ctx, k.pass.throttle, func(v vol.ID, first uint64, _ uint32, leaf []byte) {
-		for i := range format.WordsPerPage {
-			w := BID(format.Word(leaf, i))
-			places, ok := wanted[w]
-			if w == 0 || !ok {
-				continue
-			}
-			at := vol.BlockNo(first) + vol.BlockNo(i)
-			if n := len(places); n > 0 && places[n-1].Volume == v &&
-				places[n-1].Start+vol.BlockNo(places[n-1].Blocks) == at {
-				places[n-1].Blocks++
-			} else if n < placesMax {
-				places = append(places, Place{v, at, 1})
-			}
-			wanted[w] = places
-		}
-	})
-	var damage *CorruptError
-	if errors.As(err, &damage) {
-		return nil // all maps that can be read were looked at
-	}
-	return err
+	return repair{suspect: *l}
 }
 
 // errMoved says that a block is no longer at its address.
@@ -312,7 +174,7 @@ func (k *blockScrub) move(ctx context.Context, list []suspect) error {
 			continue
 		}
 		if err != nil && !errors.Is(err, errLost) {
-			k.mend(ctx, l, 0, err)
+			k.repairs.mend(ctx, []repair{k.damaged(l, 0, err)})
 			continue
 		}
 		m := move{bid: l.bid, old: l.e.Addr, sum: l.e.Sum, enc: l.e.Encoding, data: stored}
@@ -343,7 +205,10 @@ func (k *blockScrub) retry(ctx context.Context, lost []Place) {
 			if _, err = k.readAgain(&l); err == nil {
 				err = k.move(ctx, []suspect{l})
 			} else {
-				err = k.replace(ctx, &l, []Place{{p.Volume, no, 1}})
+				one := []repair{{suspect: l, places: []Place{{p.Volume, no, 1}}}}
+				k.repairs.replace(ctx, one)
+				k.repairs.tell(one)
+				err = one[0].err
 			}
 			if err != nil {
 				k.news.Debug("a lost block stays lost", "volume", p.Volume, "block", no, "err", err)

@@ -32,8 +32,9 @@ func TestScrubStopsAtUnreadable(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	pass := &scrubPass{interval: time.Hour, full: true, failure: func() error { return nil },
-		live: func() int64 { return 0 }}
-	k := &blockScrub{core: &unreadStore{tb: t}, pass: pass, news: news{slog.New(slog.DiscardHandler), func(Event) {}}}
+		live: func() int64 { return 0 }, doubts: &doubts{}, retry: func(context.Context) {}}
+	k := &blockScrub{core: &unreadStore{tb: t}, pass: pass, news: news{slog.New(slog.DiscardHandler), func(Event) {}},
+		repairs: &scrubRepairs{}}
 	defer k.close()
 	if err := k.blocks(ctx); !errors.Is(err, context.Canceled) {
 		t.Fatal(err)

@@ -62,16 +62,14 @@ func (k *commitScrub) commits(ctx context.Context) error {
 			_ = k.core.report(corruptAt(k.segs, "commit", format.MakeAddr(n, 0), 0, 0, err))
 			damaged++
 		}
-		if damaged > 0 {
-			found += uint64(damaged)
-			k.pass.damaged(uint64(damaged), false)
-		}
+		found += uint64(damaged)
 		if damaged > 0 || bad {
 			move[n] = true
 		}
 		if err := k.pass.throttle(ctx, read, time.Since(start)); err != nil {
 			return err
 		}
+		k.pass.pin(len(move) > 0 || len(vague) > 0)
 		k.pass.at(uint64(n), uint64(count), doneBlocks, 1)
 	}
 	used, err := k.inUse(ctx, r, vague)
@@ -80,21 +78,21 @@ func (k *commitScrub) commits(ctx context.Context) error {
 	}
 	for _, x := range used {
 		_ = k.core.report(x.err)
-		k.pass.damaged(1, false)
 		found++
 		move[x.from.Segment()] = true
 	}
 	if len(move) == 0 {
 		return nil
 	}
-	if err := k.evacuate(ctx, move); err != nil {
-		return err
+	left := k.evacuate(ctx, move)
+	if left != nil && !errors.Is(left, errNoRoom) { // without room the next pass tries again
+		return left
 	}
 	// From this checkpoint on, replay begins behind the damaged commits.
 	if err := k.core.checkpoint(); err != nil {
 		return err
 	}
-	k.pass.note(func(r *ScrubResult) { r.Repaired += found })
+	k.pass.damaged(found, left == nil)
 	return nil
 }
 
@@ -166,9 +164,12 @@ func (k *commitScrub) evacuate(ctx context.Context, segments map[uint32]bool) er
 	err := k.core.eachEntryPage(ctx.Done(), func(first BID, page []byte) {
 		for i := range format.EntriesPerPage {
 			e := format.EntryAt(page, i)
-			if a := format.EntryAddr(e); segments[a.Segment()] && k.segs.Valid(a, uint32(format.EntryLen(e))) {
-				blocks = append(blocks, suspect{bid: identityAt(first, i, e)})
-				format.ParseEntry(e, &blocks[len(blocks)-1].e)
+			if a := format.EntryAddr(e); !segments[a.Segment()] || !k.segs.Valid(a, uint32(format.EntryLen(e))) {
+				continue
+			}
+			l := suspect{bid: identityAt(first, i, e)}
+			if format.ParseEntry(e, &l.e); !l.e.Damaged { // else this pass has tried it, and counted it
+				blocks = append(blocks, l)
 			}
 		}
 	})

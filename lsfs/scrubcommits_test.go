@@ -124,7 +124,7 @@ func TestLastCommitDamaged(t *testing.T) {
 					t.Errorf("%d bytes stay in the segment", used)
 				}
 			})
-			mustRead(t, s.Volume(1), blocks, func(i uint64) []byte { return noise(i + 1) })
+			mustRead(t, s.Volume(1), blocks, noiseAt)
 		})
 	}
 }
@@ -171,7 +171,7 @@ func TestBadStretch(t *testing.T) {
 			}
 			core{s}.metadataAt(func(at format.Addr) { stored = append(stored, at) })
 		}
-		s.SetDonor(func(_ context.Context, fp dedup.Fingerprint, _ []Place) (dedup.Block, error) {
+		s.setBlockDonor(func(_ context.Context, fp dedup.Fingerprint, _ []Place) (dedup.Block, error) {
 			return intact[fp], nil
 		})
 

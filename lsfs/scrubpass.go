@@ -13,19 +13,22 @@ type scrubPass struct {
 	wake     chan struct{} // a pass was asked for, or full speed from now on
 	failure  func() error  // why the store has stopped
 	live     func() int64  // bytes that a pass reads
+	doubts   *doubts
+	retry    func(context.Context) // looks for copies of lost blocks
+	retryAt  time.Time             // when a running pass does that next
 
-	mu    sync.Mutex
-	state ScrubState
-	full  bool
-	done  float64
+	mu     sync.Mutex
+	state  ScrubState
+	full   bool
+	done   float64
+	pinned bool
 }
 
-// step changes the state of the pass, now in phase p.
-func (k *scrubPass) step(p ScrubPhase, f func(*ScrubState)) {
+// enter begins a phase, or goes on with it, at a place.
+func (k *scrubPass) enter(p ScrubPhase, next uint64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.state.Phase = p
-	f(&k.state)
+	k.state.Phase, k.state.Next, k.pinned = p, next, false
 }
 
 // note counts what a phase found.
@@ -51,12 +54,22 @@ func (k *scrubPass) next() uint64 {
 	return k.state.Next
 }
 
+// pin says whether the phase has findings that are only in RAM. Meanwhile at does not change the place at which the
+// phase goes on, so that it finds them again after an interruption.
+func (k *scrubPass) pin(pinned bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.pinned = pinned
+}
+
 // at records that a phase has reached next, out of end. At the beginning of the phase the progress of the pass is from,
 // at its end it is to.
 func (k *scrubPass) at(next, end uint64, from, to float64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.state.Next = next
+	if !k.pinned {
+		k.state.Next = next
+	}
 	if end > 0 {
 		k.done = from + (to-from)*min(1, float64(next)/float64(end))
 	}
@@ -67,22 +80,32 @@ const (
 	scrubFloor = 4 << 20
 	// scrubShare bounds the time that a pass keeps the devices busy: one part in 20.
 	scrubShare = 20
+	// retryEvery is how often copies of lost blocks are looked for.
+	retryEvery = time.Minute
 )
 
-// throttle is called after n bytes were read in the time took. It waits as long as the speed of the pass requires.
+// throttle is called after n bytes were read in the time took. It waits as long as the speed of the pass requires. From
+// time to time it calls retry, so the caller has no lock.
 func (k *scrubPass) throttle(ctx context.Context, n int, took time.Duration) error {
 	k.note(func(r *ScrubResult) { r.Bytes += uint64(n) })
 	if err := k.failure(); err != nil {
 		return err
 	}
+	if began := time.Now(); began.After(k.retryAt) {
+		k.retry(ctx) // a device may take seconds for each block
+		k.retryAt = time.Now().Add(max(retryEvery, time.Since(began)))
+	}
 	k.mu.Lock()
-	full := k.full
+	full, urgent := k.full, k.doubts.low.Load() && !k.state.Phase.after(ScrubReferences)
 	k.mu.Unlock()
 	if full {
 		return ctx.Err()
 	}
 	rate := max(scrubFloor, k.live()/max(1, int64(k.interval/time.Second)))
 	wait := max(time.Duration(int64(n)*int64(time.Second)/rate)-took, took*(scrubShare-1))
+	if urgent {
+		wait = took // the pool fills up until the counts are proven
+	}
 	if wait <= 0 {
 		return ctx.Err()
 	}

@@ -6,19 +6,28 @@ import (
 	"log/slog"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
-// TestScrubPhases: a pass goes through its phases in order, goes on where it was stopped, and names what it found. No
-// store is needed for that.
+// bareScrubber has no store, and its phases do nothing.
+func bareScrubber() *scrubber {
+	nothing := func(context.Context) error { return nil }
+	k := &scrubber{news: news{slog.New(slog.DiscardHandler), func(Event) {}},
+		phases: map[ScrubPhase]func(context.Context) error{}, begin: func() {}, settle: nothing}
+	k.doubts, k.retry = &doubts{}, func(context.Context) {}
+	k.init(&Config{ScrubInterval: time.Hour, Now: time.Now}, func() error { return nil }, func() int64 { return 0 })
+	for _, p := range scrubOrder {
+		k.phases[p] = nothing
+	}
+	return k
+}
+
+// TestScrubPhases: a pass goes through its phases in order, goes on where it was stopped, and names what it found.
 func TestScrubPhases(t *testing.T) {
 	var met []ScrubPhase
 	fail := ScrubBlocks
-	k := &scrubber{doubts: &doubts{}, news: news{slog.New(slog.DiscardHandler), func(Event) {}},
-		phases: map[ScrubPhase]func(context.Context) error{}, begin: func() {}, finish: func(context.Context) error {
-			return nil
-		}}
-	k.init(&Config{ScrubInterval: time.Hour, Now: time.Now}, func() error { return nil }, func() int64 { return 0 })
+	k := bareScrubber()
 	checkpoints := 0
 	k.checkpoint = func() error { checkpoints++; return nil }
 	stopped := errors.New("stopped")
@@ -54,4 +63,45 @@ func TestScrubPhases(t *testing.T) {
 	if checkpoints != 1 {
 		t.Errorf("%d checkpoints, want one behind the repairs", checkpoints)
 	}
+}
+
+// TestScrubWhileHalted: a store that frees no space starts in the midst of a pass. It counts the references first, with
+// half of the time instead of the usual share.
+func TestScrubWhileHalted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		k := bareScrubber()
+		k.state.Phase, k.state.Next = ScrubBlocks, 7
+		k.doubts.low.Store(true)
+		var pauses []time.Duration
+		read := func(ctx context.Context) error {
+			began := time.Now()
+			err := k.throttle(ctx, 4096, time.Second)
+			pauses = append(pauses, time.Since(began))
+			return err
+		}
+		k.phases[ScrubReferences], k.phases[ScrubBlocks] = read, read
+		if err := k.run(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if want := []time.Duration{time.Second, (scrubShare - 1) * time.Second}; !slices.Equal(pauses, want) {
+			t.Errorf("pauses of %v, want %v", pauses, want)
+		}
+	})
+}
+
+// TestRetryDuringPass: lost blocks are looked for each minute, while a pass runs too.
+func TestRetryDuringPass(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		k, retries := bareScrubber(), 0
+		k.retry = func(context.Context) { retries++ }
+		k.phases[ScrubBlocks] = func(ctx context.Context) (err error) {
+			for end := time.Now().Add(10*retryEvery + retryEvery/2); time.Now().Before(end) && err == nil; {
+				err = k.throttle(ctx, scrubFloor, 0)
+			}
+			return err
+		}
+		if err := k.run(t.Context()); err != nil || retries != 10 {
+			t.Errorf("%d retries in ten minutes: %v", retries, err)
+		}
+	})
 }

@@ -2,6 +2,7 @@ package lsfs
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/twinsan/twinsan/vol"
@@ -21,6 +22,11 @@ const (
 
 // scrubOrder is the order of the phases of a pass.
 var scrubOrder = []ScrubPhase{ScrubSuperblocks, ScrubPages, ScrubReferences, ScrubBlocks, ScrubCommits}
+
+// after says whether p comes later in a pass than other.
+func (p ScrubPhase) after(other ScrubPhase) bool {
+	return slices.Index(scrubOrder, p) > slices.Index(scrubOrder, other)
+}
 
 // ScrubResult counts what a pass found.
 type ScrubResult struct {

@@ -14,27 +14,16 @@ import (
 // readThrottle is called after n bytes were read in the time took. It waits as long as the walk has to rest.
 type readThrottle func(ctx context.Context, n int, took time.Duration) error
 
-// eachMapLeaf calls f for the leaves of all maps: those of volumes and snapshots, and those that are about to be shed.
-// f runs under the read lock and gets the leaf as it is at that moment. A page with several parents is walked once.
-// Leaves that are read for the walk do not stay in RAM. The walk goes on after a page that cannot be read, and returns
-// the first such error at the end.
-func (c core) eachMapLeaf(ctx context.Context, throttle readThrottle,
-	f func(v vol.ID, first uint64, leaf uint32, data []byte)) error {
-	return c.walkMaps(ctx, c.leafWalk(throttle, f))
-}
-
-// eachCountedLeaf is eachMapLeaf for a caller that counts references: f gets a leaf without the words that its elder
-// counts. skip excludes leaves before they are read.
+// eachCountedLeaf calls f for the leaves of all maps: those of volumes and snapshots, and those that are about to be
+// shed. f runs under the read lock and gets the leaf as it is at that moment, without the words that its elder counts.
+// skip excludes leaves before they are read. A page with several parents is walked once. Leaves that are read for the
+// walk do not stay in RAM. The walk goes on after a page that cannot be read, and returns the first such error at the
+// end.
 func (c core) eachCountedLeaf(ctx context.Context, throttle readThrottle, skip func(leaf uint32) bool,
 	f func(v vol.ID, first uint64, leaf uint32, data []byte)) error {
 	w := c.leafWalk(throttle, f)
-	w.skip, w.counted = skip, make([]byte, format.PageSize)
-	return c.walkMaps(ctx, w)
-}
-
-// walkMaps walks all maps, and closes w.
-func (c core) walkMaps(ctx context.Context, w *leafWalk) error {
 	defer w.close()
+	w.skip, w.counted = skip, make([]byte, format.PageSize)
 	for _, v := range c.holders() {
 		for k := -1; ; k++ {
 			c.mu.RLock()
@@ -55,13 +44,31 @@ func (c core) walkMaps(ctx context.Context, w *leafWalk) error {
 	return w.unreadable
 }
 
-// leafWalk walks maps leaf by leaf, for a caller that goes from volume to volume itself.
+// leafWalk returns a walk that calls f under the read lock for each leaf. The caller closes it.
 func (c core) leafWalk(throttle readThrottle, f func(v vol.ID, first uint64, leaf uint32, data []byte)) *leafWalk {
 	return &leafWalk{s: c.Store, f: f, throttle: throttle, buf: device.AlignedBuffer(2 * format.PageSize),
 		done: make(map[uint32]bool)}
 }
 
 func (w *leafWalk) close() { device.FreeAligned(w.buf) }
+
+// eachLiveLeaf walks the maps of holders, without the trees that are about to be shed. After each leaf it calls between
+// without the lock, and goes on if that returns true. It skips pages that cannot be read: see w.unreadable.
+func (w *leafWalk) eachLiveLeaf(ctx context.Context, holders []*Volume,
+	between func(v *Volume) (more bool, err error)) (err error) {
+	for _, v := range holders {
+		for i, more := uint64(0), true; i != lastSlot; {
+			if i, err = w.step(ctx, v, -1, i); err == nil {
+				more, err = between(v)
+			}
+			if err != nil || !more {
+				return err
+			}
+		}
+		w.inside = w.inside[:0]
+	}
+	return nil
+}
 
 type leafWalk struct {
 	s          *Store

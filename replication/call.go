@@ -1,11 +1,8 @@
 package replication
 
 import (
-	"errors"
 	"fmt"
 
-	"github.com/twinsan/twinsan/dedup"
-	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/replication/link"
 	"github.com/twinsan/twinsan/replication/wire"
 	"github.com/twinsan/twinsan/vol"
@@ -16,12 +13,7 @@ import (
 func (n *Node) serveCall(l *link.Link, h wire.Header, meta, data []byte) error {
 	method := wire.Method(h.Flags)
 	if method == wire.Fetch {
-		if len(meta) != len(dedup.Fingerprint{}) {
-			return fmt.Errorf("%w: fingerprint of %d bytes", wire.ErrFrame, len(meta))
-		}
-		fp := dedup.Fingerprint(meta)
-		n.spawn(func() { n.serveFetch(l, h, fp) })
-		return nil
+		return n.takeFetch(l, h, meta, data)
 	}
 	if method == wire.TellState {
 		return n.serveTellState(l, h, meta)
@@ -94,23 +86,6 @@ func (v *Volume) allows(epoch vol.Epoch, m wire.Method) error {
 		return fmt.Errorf("this node is %s itself", v.g.Role())
 	}
 	return nil
-}
-
-// serveFetch reads a block for another node's repair.
-func (n *Node) serveFetch(l *link.Link, h wire.Header, fp dedup.Fingerprint) {
-	buf := make([]byte, blockSize)
-	b, err := n.pool.ReadFingerprint(n.ctx, &fp, buf)
-	if errors.Is(err, lsfs.ErrNotFound) && h.Epoch > 0 {
-		b, err = n.intactAt(vol.ID(h.Volume), vol.BlockNo(h.Epoch-1), fp, buf)
-	}
-	if err != nil {
-		l.ReplyError(h, err)
-		return
-	}
-	// The answer's meta part has the format of a Content frame's.
-	frame := wire.AppendContent(nil, wire.Header{}, []uint32{0}, []dedup.Block{b})
-	meta := frame[wire.HeaderLen : len(frame)-len(b.Data)]
-	l.Reply(h, meta, b.Data)
 }
 
 // takeMirror sets the position after which the live stream continues.

@@ -118,7 +118,7 @@ func (j *chunkJob) survey(fps []dedup.Fingerprint) error {
 	if err != nil {
 		return err
 	}
-	if j.sc.Index, err = wire.DecodeNeed(rep.Meta); err != nil {
+	if j.sc.Index, err = wire.DecodeIndex(rep.Meta); err != nil {
 		return err
 	}
 	return j.read()

@@ -82,13 +82,6 @@ func (c rottenCopy) ReadChosen(ctx context.Context, start vol.BlockNo, index []u
 	return c.Copy.ReadChosen(ctx, start, index, dst, buf)
 }
 
-func (c rottenCopy) ReadReduced(ctx context.Context, start vol.BlockNo, dst []dedup.Block, buf []byte) error {
-	if err := c.damage(start, len(dst)); err != nil {
-		return err
-	}
-	return c.Copy.ReadReduced(ctx, start, dst, buf)
-}
-
 // TestLostBlock: a block that was written while the replica was away is damaged on the
 // only copy. The resync copies all the rest, says what stops it, and ends when the block
 // has been overwritten (Y8).

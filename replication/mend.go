@@ -200,8 +200,7 @@ func (m *mender) blocksFrom(ctx context.Context, l *link.Link, start vol.BlockNo
 	g.SetLimit(fetchMost)
 	for i := range dst {
 		g.Go(func() error {
-			b, err := fetchFrom(l, wire.Header{Volume: uint64(m.id), Epoch: uint64(start) + uint64(i) + 1}, anyContent,
-				ctx.Done())
+			b, err := fetchFrom(l, placeHeader(m.id, start+vol.BlockNo(i)), anyContent, ctx.Done())
 			if err != nil || b.Encoding == dedup.Zero {
 				dst[i] = dedup.Block{}
 				return err
@@ -235,8 +234,13 @@ func (m *mender) repair(c chunkSource, bad *lsfs.CorruptError) error {
 			continue
 		}
 		var b dedup.Block
-		if b, err = fetchFrom(l, wire.Header{Volume: uint64(m.id), Epoch: uint64(bad.Block) + 1}, bad.Fingerprint,
-			m.ctx.Done()); err != nil {
+		// A replica that lacks the snapshot may still have the block in the volume.
+		for _, id := range slices.Compact([]vol.ID{bad.Volume, m.id}) {
+			if b, err = fetchFrom(l, placeHeader(id, bad.Block), bad.Fingerprint, m.ctx.Done()); err == nil {
+				break
+			}
+		}
+		if err != nil {
 			continue
 		}
 		if err = c.Repair(m.ctx, bad.Block, b); err == nil {

@@ -184,7 +184,7 @@ func (s *resync) sendParcel(p *parcel) error {
 	if err != nil {
 		return err
 	}
-	if p.sc.Index, err = wire.DecodeNeed(rep.Meta); err != nil {
+	if p.sc.Index, err = wire.DecodeIndex(rep.Meta); err != nil {
 		return err
 	}
 	if err = p.send(); errors.Is(err, link.ErrAgain) { // the replica has lost a block that it had

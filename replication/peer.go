@@ -245,7 +245,7 @@ func (p *dialer) handle(l *link.Link, h wire.Header, meta, data []byte) error {
 	case wire.ForwardReply:
 		return n.forwardDone(h, meta, data)
 	case wire.Need:
-		index, err := wire.DecodeNeed(meta)
+		index, err := wire.DecodeIndex(meta)
 		if err != nil {
 			return err
 		}

@@ -68,10 +68,8 @@ type Copy interface {
 	// TryRead serves from memory only; Read may do I/O. off counts bytes, in sectors.
 	TryRead(off uint64, dst []byte) bool
 	Read(ctx context.Context, off uint64, dst []byte) error
-	// ReadReduced reads stored forms with their fingerprints; Data lies in buf.
-	ReadReduced(ctx context.Context, start vol.BlockNo, dst []dedup.Block, buf []byte) error
-	// ReadChosen does the same for the blocks start+index[k], all at once: up to wire.ChunkBlocks ascending ones, all
-	// in the volume or all in its annex.
+	// ReadChosen reads the stored forms of the blocks start+index[k] with their fingerprints, all at once: up to
+	// wire.ChunkBlocks ascending ones, all in the volume or all in its annex. Data lies in buf.
 	ReadChosen(ctx context.Context, start vol.BlockNo, index []uint32, dst []dedup.Block, buf []byte) error
 	// ByPlace sorts blocks by where they are stored, as far as it knows without I/O: blocks that follow each other
 	// then are read together. If it knows little, it leaves them as they are.

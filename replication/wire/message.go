@@ -34,7 +34,8 @@ const (
 	// Changed asks for the chunks that were ever written. Reply: data part, a list as for SyncStart.
 	Changed Method = 9
 	// Fetch asks for a block by fingerprint (repair); meta: fingerprint. Volume, and in Epoch the
-	// block's number plus one, may name a place of the block. Reply: Content of one block.
+	// block's number plus one, may name a place of the block. Reply: Content of one block. An index in the
+	// data part asks for the blocks at these distances from the place instead; the first release ignores it.
 	Fetch Method = 8
 	// StateSum asks which ordered state is durable at a replica. Reply: its name (OpID) and the SHA-256
 	// of its value.

@@ -224,16 +224,18 @@ func decodeBlocks(dst []dedup.Block, meta, data []byte, n int) ([]dedup.Block, e
 // seq, at the given indexes.
 func AppendContent(dst []byte, h Header, index []uint32, blocks []dedup.Block) []byte {
 	at := len(dst)
-	dst = Begin(dst)
-	dst = binary.LittleEndian.AppendUint32(dst, uint32(len(index)))
-	for _, i := range index {
-		dst = binary.LittleEndian.AppendUint32(dst, i)
-	}
+	dst = AppendIndex(Begin(dst), index)
 	dst = appendBlocks(dst, blocks)
 	metaLen := len(dst) - at - HeaderLen
 	dst = appendBlockData(dst, blocks)
 	h.Type = Content
 	return End(dst, at, h, metaLen)
+}
+
+// ContentParts returns the meta and data parts of a Content frame, for the answer to a call.
+func ContentParts(index []uint32, blocks []dedup.Block) (meta, data []byte) {
+	return appendBlocks(AppendIndex(nil, index), blocks),
+		appendBlockData(make([]byte, 0, len(blocks)*dedup.BlockSize), blocks)
 }
 
 // DecodeContent is the inverse of AppendContent; block data aliases data.
@@ -249,17 +251,22 @@ func DecodeContent(meta, data []byte) (index []uint32, blocks []dedup.Block, err
 // AppendNeed appends a Need frame: the indexes of the blocks whose content the replica lacks.
 func AppendNeed(dst []byte, h Header, index []uint32) []byte {
 	at := len(dst)
-	dst = Begin(dst)
-	dst = binary.LittleEndian.AppendUint32(dst, uint32(len(index)))
-	for _, i := range index {
-		dst = binary.LittleEndian.AppendUint32(dst, i)
-	}
+	dst = AppendIndex(Begin(dst), index)
 	h.Type = Need
 	return End(dst, at, h, len(dst)-at-HeaderLen)
 }
 
-// DecodeNeed is the inverse of AppendNeed.
-func DecodeNeed(meta []byte) ([]uint32, error) {
+// AppendIndex appends a list of indexes of blocks.
+func AppendIndex(dst []byte, index []uint32) []byte {
+	dst = binary.LittleEndian.AppendUint32(dst, uint32(len(index)))
+	for _, i := range index {
+		dst = binary.LittleEndian.AppendUint32(dst, i)
+	}
+	return dst
+}
+
+// DecodeIndex is the inverse of AppendIndex, and so decodes the meta part of a Need frame.
+func DecodeIndex(meta []byte) ([]uint32, error) {
 	index, rest, err := decodeIndex(meta)
 	if err == nil && len(rest) != 0 {
 		err = fmt.Errorf("%w: %d bytes left over", ErrFrame, len(rest))

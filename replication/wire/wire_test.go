@@ -223,7 +223,7 @@ func FuzzDecode(f *testing.F) {
 			}
 		}
 		DecodeContent(meta, data)
-		DecodeNeed(meta)
+		DecodeIndex(meta)
 		DecodeOpID(meta)
 		ParseHeader(meta)
 	})

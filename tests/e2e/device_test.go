@@ -158,3 +158,50 @@ func TestLostDisk(t *testing.T) {
 	r.must(r.c.CheckEqual(r.ctx, "demo"), "volume check")
 	load.check(r.c.URL(node, v.LUN))
 }
+
+// TestLostCapacityDisk loses a capacity disk for good under verified load. The node opens its pool without it, and
+// fetches its blocks from the other node by itself. -image-mib is the size of the data, 896 at least.
+func TestLostCapacityDisk(t *testing.T) {
+	t.Parallel()
+	scenario(t)
+	const step = 128 // MiB
+	size := max(896, int64(*imageMiB))
+	r := up(t, lab.Options{DeviceSize: "1G", Volumes: []string{"demo:64M"}})
+	addDisk := func(node, name string) {
+		r.cli("device", "add", node, filepath.Join(r.c.Node(node).Dir, name), "--size", fmt.Sprint(2*size, "M"),
+			"--class", "capacity")
+	}
+	addDisk("a", "capacity.img")
+	addDisk("b", "capacity.img")
+	r.cli("volume", "resize", "demo", fmt.Sprint(64+size+step, "M"))
+	v := r.volume("demo")
+	node := v.Other()
+	// In steps, so that the flash is never full: log and maps would go to the capacity disk then.
+	for at := int64(0); at < size; at += step {
+		r.load("--rw", "write", "--once", "--bs", "1m", "--iodepth", "8", "--offset", fmt.Sprint((64+at)*mib), "--size",
+			fmt.Sprint(step*mib), r.c.URL(v.Owner, v.LUN))
+		r.awaitDevices(node, "room on flash", func(list []diskState) bool { return list[0].Live < 760*mib })
+	}
+	addDisk(node, "spare.img")
+	load := r.verify(r.both(v.LUN), 0, 32*mib, "--failover", "--io-timeout", "20", "--iodepth", "1")
+	lost := r.mustDevices(node)[1]
+	if lost.Live < 64*mib {
+		t.Fatalf("few blocks are on the disk: %+v", lost)
+	}
+	r.demo("stop", node)
+	r.must(os.Remove(lost.Path), "the disk")
+	_, err := lab.Run(r.ctx, *program, "store", "forget", lost.UUID, "--yes", "--config",
+		filepath.Join(r.c.Node(node).Dir, "twinsan.toml"))
+	r.must(err, "store forget")
+	r.demo("start", node)
+	began := time.Now()
+	r.awaitDevices(node, "the blocks of the disk", func(list []diskState) bool {
+		return len(list) == 2 || len(list) == 3 && list[1].Live == 0
+	})
+	t.Logf("%d MiB were fetched %.1f s after the start", lost.Live/mib, time.Since(began).Seconds())
+	r.must(r.c.WaitHealthy(r.ctx, 2*time.Minute), "the end of the disk")
+	load.progress(200, 30*time.Second)
+	load.stop()
+	r.must(r.c.CheckEqual(r.ctx, "demo"), "volume check")
+	load.check(r.c.URL(node, v.LUN))
+}

@@ -467,23 +467,6 @@ func (c *localCopy) read(off uint64, dst []byte) error {
 	})
 }
 
-func (c *localCopy) ReadReduced(_ context.Context, start vol.BlockNo, dst []dedup.Block, buf []byte) error {
-	c.s.ioWait()
-	return c.with(func(v *diskVolume) error {
-		for i := range dst {
-			dst[i] = dedup.Block{}
-			if x := v.at[start+vol.BlockNo(i)]; x != nil {
-				if x.rotten {
-					return &lsfs.CorruptError{BID: x.id, Volume: c.id, Block: start + vol.BlockNo(i), Fingerprint: x.fp,
-						What: "block"}
-				}
-				dst[i] = x.block(buf[i*dedup.BlockSize : (i+1)*dedup.BlockSize])
-			}
-		}
-		return nil
-	})
-}
-
 func (c *localCopy) Fingerprints(_ context.Context, start vol.BlockNo, dst []dedup.Fingerprint) error {
 	c.s.look()
 	return c.with(func(v *diskVolume) error {

@@ -1,0 +1,56 @@
+package lsfs
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/twinsan/twinsan/dedup"
+	"github.com/twinsan/twinsan/lsfs/format"
+	"github.com/twinsan/twinsan/vol"
+)
+
+// blockDonor is a donor that looks for one block.
+type blockDonor func(ctx context.Context, fp dedup.Fingerprint, places []Place) (dedup.Block, error)
+
+// setBlockDonor sets a donor that gets one block at a time.
+func (s *Store) setBlockDonor(d blockDonor) {
+	var mu sync.Mutex
+	s.SetDonor(func(ctx context.Context, list []Wanted) {
+		mu.Lock()
+		defer mu.Unlock()
+		for i := range list {
+			list[i].Block, list[i].Err = d(ctx, list[i].Fingerprint, list[i].Places)
+		}
+	})
+}
+
+// placesOf walks the maps, and returns places of a block.
+func placesOf(t *testing.T, s *Store, b BID) (places []Place) {
+	t.Helper()
+	unhurried := func(context.Context, int, time.Duration) error { return nil }
+	err := core{s}.eachCountedLeaf(t.Context(), unhurried, nil, func(v vol.ID, first uint64, _ uint32, leaf []byte) {
+		for i := range format.WordsPerPage {
+			if BID(format.Word(leaf, i)) == b {
+				places = addPlace(places, Place{v, vol.BlockNo(first) + vol.BlockNo(i), 1})
+			}
+		}
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return places
+}
+
+// byPlaceOnly is a donor whose index has lost all fingerprints. Its volumes and snapshots have this content.
+func byPlaceOnly(content func(id vol.ID, block uint64) []byte) blockDonor {
+	return func(_ context.Context, _ dedup.Fingerprint, places []Place) (dedup.Block, error) {
+		if len(places) == 0 {
+			return dedup.Block{}, ErrNotFound
+		}
+		c := client{red: dedup.NewReducer(testKey)}
+		b, _ := c.reduce(content(places[0].Volume, uint64(places[0].Start)), false)
+		return b, nil
+	}
+}
