@@ -53,8 +53,8 @@ func (k *refetcher) loop() {
 		if ctx.Err() != nil || k.store.Failure() != nil {
 			return
 		}
-		if err != nil && !errors.Is(err, errNoRoom) { // the state of the device tells of that
-			k.news.Warn("fetching the blocks of a device that was given up stopped", "err", err)
+		if err != nil {
+			k.news.Warn("fetching the blocks of a device that was given up pauses", "err", err)
 		}
 		if k.fetched > 0 {
 			k.news.Info("blocks of a device that was given up were fetched", "blocks", k.fetched, "took",
@@ -117,12 +117,12 @@ func (k *refetcher) rest(ctx context.Context, _ int, took time.Duration) error {
 	return errors.Join(ctx.Err(), k.store.Failure())
 }
 
-// count counts the fetched blocks of a list. It ends the attempt if there was no room for them.
+// count counts the fetched blocks of a list. It ends the attempt if there was no room for them, or nobody to ask.
 func (k *refetcher) count(list []repair) (err error) {
 	for i := range list {
 		if list[i].err == nil {
 			k.fetched++
-		} else if !list[i].copyless() {
+		} else if !list[i].copyless() || errors.Is(list[i].err, ErrNoDonor) {
 			err = list[i].err
 		}
 	}

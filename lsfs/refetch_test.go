@@ -2,7 +2,6 @@ package lsfs
 
 import (
 	"context"
-	"errors"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -74,13 +73,18 @@ func TestRefetch(t *testing.T) {
 		l := newLossRig(t)
 		defer mustClose(t, l.Store)
 		var up atomic.Bool
+		var unanswered atomic.Int64
 		l.setBlockDonor(func(ctx context.Context, fp dedup.Fingerprint, places []Place) (dedup.Block, error) {
 			if !up.Load() {
-				return dedup.Block{}, errors.New("no other node is in reach")
+				unanswered.Add(1)
+				return dedup.Block{}, ErrNoDonor
 			}
 			return byPlaceOnly(lossContent)(ctx, fp, places)
 		})
 		time.Sleep(3 * refetchLate)
+		if n := unanswered.Load(); n == 0 || n > 2*int64(l.held) {
+			t.Errorf("%d blocks were asked for in some minutes without the other node", n)
+		}
 		before := l.commits()
 		up.Store(true)
 		time.Sleep(refetchLate + time.Second)

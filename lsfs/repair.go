@@ -17,6 +17,9 @@ import (
 // against the fingerprints. Donor may block, and may be called concurrently.
 type Donor func(ctx context.Context, list []Wanted)
 
+// ErrNoDonor is the error of a Wanted block for which no other replica could be asked.
+var ErrNoDonor = errors.New("no other node is in reach")
+
 // Wanted is a block that a Donor is asked for.
 type Wanted struct {
 	Fingerprint dedup.Fingerprint
@@ -160,8 +163,8 @@ type placeRepairs struct {
 	done func(list []repair) error
 }
 
-// byPlace walks the maps of all volumes and snapshots, and repairs blocks as it meets them. It goes on after a page that
-// cannot be read, and leaves operations half of the time.
+// byPlace walks the maps of all volumes and snapshots, and repairs blocks as it meets them. It goes on after a page
+// that cannot be read, and leaves operations half of the time.
 func (k *repairer) byPlace(ctx context.Context, job placeRepairs) error {
 	var met placeList
 	w := k.core.leafWalk(job.throttle, func(v vol.ID, first uint64, _ uint32, leaf []byte) {

@@ -63,9 +63,9 @@ func (k *scrubRepairs) tell(list []repair) {
 	for i := range list {
 		if r := &list[i]; r.err == nil {
 			n := r.e.Addr.Segment()
-			k.news.event(Event{Code: "block-repaired",
-				Text: fmt.Sprintf("block %d at segment %d offset %d of %s was damaged and is replaced by an intact copy",
-					r.bid, n, r.e.Addr.Offset(), k.segs.Path(n))})
+			text := fmt.Sprintf("block %d at segment %d offset %d of %s was damaged and is replaced by an intact copy",
+				r.bid, n, r.e.Addr.Offset(), k.segs.Path(n))
+			k.news.event(Event{Code: "block-repaired", Text: text})
 		}
 	}
 }

@@ -22,7 +22,7 @@ import (
 func (n *Node) Intact(ctx context.Context, list []lsfs.Wanted) {
 	missing := make([]*lsfs.Wanted, len(list))
 	for i := range list {
-		missing[i], list[i].Err = &list[i], errNoDonor
+		missing[i], list[i].Err = &list[i], lsfs.ErrNoDonor
 	}
 	found := func(w *lsfs.Wanted) bool { return w.Err == nil }
 	for id := range *n.peers.Load() {
@@ -34,8 +34,6 @@ func (n *Node) Intact(ctx context.Context, list []lsfs.Wanted) {
 		}
 	}
 }
-
-var errNoDonor = errors.New("no other node is in reach")
 
 // A call of fetchTogether asks for fetchBlocks at most, since the link's other frames wait behind its
 // answer. fetchCalls are under way at a time.
