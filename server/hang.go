@@ -32,7 +32,7 @@ const readless = 3
 // watchDisks looks for disks that hang and for disks that cannot be read any more.
 func (n *Node) watchDisks() func(context.Context) {
 	last, seen := uint64(0), 0
-	reads := map[disks.ID]*readTally{}
+	reads := readTallies{}
 	return func(ctx context.Context) {
 		path, number := n.store.Pending()
 		if path == "" || number != last {
@@ -49,14 +49,23 @@ func (n *Node) watchDisks() func(context.Context) {
 			return
 		}
 		for _, d := range n.store.Devices() {
-			if reads[d.ID] == nil {
-				reads[d.ID] = &readTally{}
-			}
-			if reads[d.ID].failing(d.Usage.Reads, d.Usage.ReadErrors) {
+			if reads.failing(&d) {
 				n.diskFailed(ctx, d.Path, "nothing can be read from it")
 			}
 		}
 	}
+}
+
+// readTallies follows the reads of all disks.
+type readTallies map[disks.ID]*readTally
+
+// failing looks at a disk, and returns whether nothing can be read from it. That is no failure of a disk that was given
+// up: the node has to go on, and fetch its blocks.
+func (all readTallies) failing(d *disks.Info) bool {
+	if all[d.ID] == nil {
+		all[d.ID] = &readTally{}
+	}
+	return d.State != disks.Lost && all[d.ID].failing(d.Usage.Reads, d.Usage.ReadErrors)
 }
 
 // readTally has the counters of a disk at the last look.

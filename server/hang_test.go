@@ -3,8 +3,24 @@ package server
 import (
 	"testing"
 
+	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/server/status"
 )
+
+// Every read of a disk that was given up fails, and that does not end the node.
+func TestLostDiskIsNoFailure(t *testing.T) {
+	for state, want := range map[disks.State]bool{disks.OK: true, disks.Lost: false} {
+		reads, d, failing := readTallies{}, disks.Info{State: state}, false
+		for range readless {
+			d.Usage.Reads += 100
+			d.Usage.ReadErrors += 100
+			failing = reads.failing(&d)
+		}
+		if failing != want {
+			t.Errorf("a disk in state %s fails: %v", state, failing)
+		}
+	}
+}
 
 // A node whose disk hangs has a successor only while the disks of the other node answer.
 func TestSharedStorageStalls(t *testing.T) {
