@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 
@@ -20,16 +21,21 @@ import (
 // Intact fetches blocks from any other nodes. Equal fingerprints mean equal content, so even a stale
 // replica is a safe source. Intact is the donor of the store (lsfs.Donor).
 func (n *Node) Intact(ctx context.Context, list []lsfs.Wanted) {
+	fetchWanted(slices.Collect(maps.Keys(*n.peers.Load())), n.linkTo, list, ctx.Done())
+}
+
+// fetchWanted asks one node after the other for the blocks of a list that are still missing.
+func fetchWanted(nodes []NodeID, linkTo func(NodeID) *link.Link, list []lsfs.Wanted, cancel <-chan struct{}) {
 	missing := make([]*lsfs.Wanted, len(list))
 	for i := range list {
 		missing[i], list[i].Err = &list[i], lsfs.ErrNoDonor
 	}
 	found := func(w *lsfs.Wanted) bool { return w.Err == nil }
-	for id := range *n.peers.Load() {
-		if l := n.linkTo(id); l != nil {
-			fetchTogether(l, missing, ctx.Done())
+	for _, id := range nodes {
+		if l := linkTo(id); l != nil {
+			fetchTogether(l, missing, cancel)
 			missing = slices.DeleteFunc(missing, found)
-			fetchEach(l, missing, ctx.Done())
+			fetchEach(l, missing, cancel)
 			missing = slices.DeleteFunc(missing, found)
 		}
 	}

@@ -182,16 +182,8 @@ func (m *mender) read(off uint64, dst []byte) error {
 		m.log.Error("blocks cannot be read from another copy", "block", first, "err", err)
 		return ErrMedium
 	}
-	plain := make([]byte, blockSize)
-	for i := range blocks {
-		if err := dedup.Decode(plain, blocks[i].Encoding, blocks[i].Data); err != nil {
-			return err
-		}
-		n := copy(dst, plain[off%blockSize:])
-		dst, off = dst[n:], off+uint64(n)
-	}
 	m.mend(vol.BlockNo(first), vol.BlockNo(first)+vol.BlockNo(len(blocks)))
-	return nil
+	return m.decode(dst, off%blockSize, blocks)
 }
 
 // blocksFrom fetches consecutive blocks by their place from another node's copy.
@@ -308,11 +300,65 @@ func (m *mender) fetch(off uint64, dst []byte) error {
 			m.log.Error("metadata cannot be read", "err", err)
 			return m.read(off, dst)
 		}
+		// A repair takes a round trip and a commit. The store fetches all blocks of a lost device anyway, so
+		// a read that meets several does not wait for that many.
+		if attempt == 1 && bad.OnLostDevice() && m.borrow(c, off, dst) == nil {
+			return nil
+		}
 		if err := m.repair(c, bad); err != nil && !errors.As(err, new(*unstored)) { // else it is in the cache
 			m.log.Error("block cannot be repaired", "block", bad.Block, "err", err)
 			return &badBlock{bad.Block}
 		}
 	}
+}
+
+// borrow reads a range from other replicas, by the fingerprints that the local copy has there. It stores
+// nothing.
+func (m *mender) borrow(c Copy, off uint64, dst []byte) error {
+	first := vol.BlockNo(off / blockSize)
+	fps := make([]dedup.Fingerprint, (off%blockSize+uint64(len(dst))+blockSize-1)/blockSize)
+	if err := c.Fingerprints(m.ctx, first, fps); err != nil {
+		return err
+	}
+	var wanted []lsfs.Wanted
+	for i, fp := range fps {
+		if fp != (dedup.Fingerprint{}) {
+			at := lsfs.Place{Volume: m.id, Start: first + vol.BlockNo(i), Blocks: 1}
+			wanted = append(wanted, lsfs.Wanted{Fingerprint: fp, Places: []lsfs.Place{at}})
+		}
+	}
+	var others []NodeID
+	for _, r := range *m.policy.replicas.Load() {
+		if r.Node != m.self {
+			others = append(others, r.Node)
+		}
+	}
+	fetchWanted(others, m.linkTo, wanted, m.ctx.Done())
+	blocks := make([]dedup.Block, len(fps))
+	for _, w := range wanted {
+		if w.Err != nil {
+			return w.Err
+		}
+		w.Block.Fingerprint = w.Fingerprint // the one that decode verifies
+		blocks[w.Places[0].Start-first] = w.Block
+	}
+	return m.decode(dst, off%blockSize, blocks)
+}
+
+// decode fills dst with the content of blocks from another node, without the first skip bytes.
+func (m *mender) decode(dst []byte, skip uint64, blocks []dedup.Block) error {
+	plain := make([]byte, blockSize)
+	for i := range blocks {
+		b := &blocks[i]
+		if err := dedup.Decode(plain, b.Encoding, b.Data); err != nil {
+			return err
+		}
+		if b.Fingerprint != (dedup.Fingerprint{}) && m.reducers.fingerprint(plain) != b.Fingerprint { // CHECKED
+			return fmt.Errorf("%w: a block is not what its fingerprint says", wire.ErrFrame)
+		}
+		dst, skip = dst[copy(dst, plain[skip:]):], 0
+	}
+	return nil
 }
 
 // unstored is the error for an intact copy of a damaged block that finds no room in this node's pool. A
