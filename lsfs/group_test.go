@@ -668,6 +668,7 @@ func TestGroupTiers(t *testing.T) {
 	r.lose("capacity")
 	r.cfg.Forget = []disks.ID{id}
 	s = r.start()
+	s.rooms().refetcher.end() // the scrub alone repairs
 	now = entriesOf(t, s, blocks)
 	if len(now) < blocks/4 {
 		t.Fatalf("%d blocks are in groups", len(now))
@@ -687,9 +688,8 @@ func TestGroupTiers(t *testing.T) {
 		enc, data := red.Encode(make([]byte, 0, dedup.EncodeRoom), prose(numbers[fp]), true)
 		return dedup.Block{Fingerprint: fp, Encoding: enc, Data: data, Sum: dedup.Sum(data)}, nil
 	})
-	// The refetcher works beside the scrub.
-	if last := mustScrub(t, s); last.Lost != 0 || last.Counters != 0 || s.Stats().Repairs < int64(len(now)) {
-		t.Fatalf("%d were in groups, %d are repaired: %+v", len(now), s.Stats().Repairs, last)
+	if last := mustScrub(t, s); last.Damaged < uint64(len(now)) || last.Repaired != last.Damaged || last.Counters != 0 {
+		t.Fatalf("%d were in groups: %+v", len(now), last)
 	}
 	mustHold(t, s.Volume(1), 0, blocks, prose)
 	mustCheck(t, s)
