@@ -62,10 +62,10 @@ var errBusy = errors.New("maps change too fast")
 // complete check finds all counts right. The second check follows at once: the next pass may be weeks away, and a busy
 // pool does not have that much room.
 func (k *refCheck) references(ctx context.Context) error {
-	right, err := k.prove(ctx)
+	right, err := k.prove(ctx, k.pass.next())
 	if err == nil && !right && k.doubts.low.Load() {
 		k.pass.at(0, 1, donePages, doneReferences)
-		right, err = k.prove(ctx)
+		right, err = k.prove(ctx, 0)
 	}
 	if err == nil && right && k.doubts.low.Swap(false) {
 		k.news.event(Event{Code: "reclaim-resumed",
@@ -75,13 +75,13 @@ func (k *refCheck) references(ctx context.Context) error {
 	return err
 }
 
-// prove checks the identities from the pass's position to the last one. right means that it has checked all of them,
-// and that no count was too low.
-func (k *refCheck) prove(ctx context.Context) (right bool, err error) {
-	low, whole := uint64(0), k.pass.next() == 0
+// prove checks the identities from slot at to the last one. right means that it has checked all of them, and that no
+// count was too low.
+func (k *refCheck) prove(ctx context.Context, at uint64) (right bool, err error) {
+	low, whole := uint64(0), at == 0
 	k.blind = false
 	for first := true; ; first = false {
-		at, end := k.pass.next(), k.core.entriesEnd()
+		end := k.core.entriesEnd()
 		if end <= at {
 			return low == 0 && whole && !first && !k.blind, nil
 		}
@@ -107,7 +107,8 @@ func (k *refCheck) prove(ctx context.Context) (right bool, err error) {
 		} else if err != nil {
 			return false, err
 		}
-		k.pass.at(at+size, end, donePages, doneReferences)
+		at += size
+		k.pass.at(at, end, donePages, doneReferences)
 	}
 }
 
@@ -240,6 +241,7 @@ func (k *refCheck) correct(wrong []wrongCount) (corrected, error) {
 	done, err := k.core.correctCounts(wrong)
 	for _, b := range done.dead {
 		k.dead(suspect{bid: b, nowhere: true})
+		k.pass.pin(true)
 	}
 	k.pass.note(func(r *ScrubResult) { r.Counters += uint64(len(done.wrong)) })
 	for i, w := range done.wrong {

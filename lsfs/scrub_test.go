@@ -327,12 +327,19 @@ func TestCorrectedCountersBesideDamage(t *testing.T) {
 	mustClose(t, s)
 }
 
-// TestDeadIdentity: a map names an identity that does not exist. The block is lost, but the pool goes on giving
-// space back, and the block can be overwritten.
+// TestDeadIdentity: a map names an identity that does not exist. The block is lost, also for a scrub that is stopped
+// when it has found that. The pool goes on giving space back, and the block can be overwritten.
 func TestDeadIdentity(t *testing.T) {
 	r := newRig(t, 1, 16<<20)
 	r.cfg.ScrubInterval = -1
-	s := r.start()
+	var s *Store
+	var once sync.Once
+	r.cfg.Event = func(e Event) {
+		if e.Code == "reclaim-resumed" {
+			once.Do(s.StopScrub)
+		}
+	}
+	s = r.start()
 	mustCreate(t, s, 1, 100)
 	c := newClient(t, s)
 	c.must(c.write(1, 1, 0, slices.Concat(pattern(1), pattern(2))))
@@ -342,6 +349,10 @@ func TestDeadIdentity(t *testing.T) {
 	s.kill(1, at, leaf)
 	s.mu.Unlock()
 	s.leave()
+	s.StartScrub(true)
+	if err := s.WaitScrub(t.Context()); err != nil || s.Scrub().Phase != ScrubReferences {
+		t.Fatalf("%v, stopped at %+v", err, s.Scrub())
+	}
 	if last := mustScrub(t, s); last.Lost != 1 || !s.Scrub().Reclaim {
 		t.Fatalf("%+v", s.Scrub())
 	}
