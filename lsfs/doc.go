@@ -52,7 +52,7 @@
 //	forecast.go fill.go          whether a replay reads all pages; filling frames and index after a start
 //	throttle.go admit.go reserve.go budget.go  free space, and operations that wait for it; RAM for metadata
 //	tenant.go lost.go            what package disks asks when the list of devices changes; devices that were given up
-//	volumes.go snapshot.go read.go extents.go pin.go devices.go  what callers see
+//	volumes.go snapshot.go read.go repair.go extents.go pin.go devices.go  what callers see
 //
 // # Rooms above the core
 //
@@ -71,8 +71,8 @@
 //	background.go duplicates.go  merging blocks that are stored twice
 //	scrub.go scrubpass.go        passes that verify all that is stored, and repair it; their phases:
 //	scrubpages.go refcheck.go scrubblocks.go scrubcommits.go scrubproof.go
-//	repair.go                    replacing damaged blocks by intact copies, for these two:
-//	scrubrepair.go refetch.go    the blocks that a scrub finds; those of a device that was given up
+//	repairer.go repairwalk.go    finding intact copies of many damaged blocks, and their places. These come from:
+//	scrubrepair.go refetch.go repairrange.go  a scrub; a device that was given up; a read
 //	explain.go                   what the bytes of a pool are used for
 //	check.go rest.go dump.go     verifying all counters while operations wait; printing the store for people
 //	salvage.go adopt.go          beginning a pool anew with the blocks of the remaining devices

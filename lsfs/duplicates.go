@@ -262,16 +262,13 @@ func (f *mergeRun) merge(ctx context.Context) error {
 	})
 	defer w.close()
 	holders := f.core.holders()
-	n := 0
-	err := w.eachLiveLeaf(ctx, holders, func(v *Volume) (more bool, err error) {
-		for ; holders[n] != v; n++ {
-			f.merger.at(0.5 + float64(n+1)/float64(len(holders))/2)
-		}
+	err := w.eachLiveLeaf(ctx, holders, func(n int) (more bool, err error) {
+		f.merger.at(0.5 + float64(n)/float64(len(holders))/2)
 		if len(f.words) == 0 {
 			return true, nil
 		}
 		began := time.Now()
-		ended, err := f.mergeWords(ctx, v.id)
+		ended, err := f.mergeWords(ctx, holders[n].id)
 		f.rest(time.Since(began))
 		left -= ended
 		return left > 0, err

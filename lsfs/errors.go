@@ -70,9 +70,6 @@ func (e *CorruptError) Error() string {
 
 func (e *CorruptError) Unwrap() error { return e.Err }
 
-// OnLostDevice reports whether the bytes were on a device that was given up.
-func (e *CorruptError) OnLostDevice() bool { return errors.Is(e.Err, disks.ErrLost) }
-
 // corruptAt describes damaged bytes on a device. The caller reports the error.
 func corruptAt(t *disks.Segments, what string, addr format.Addr, expected, found uint32, err error) *CorruptError {
 	return &CorruptError{

@@ -126,55 +126,80 @@ func TestLostCapacity(t *testing.T) {
 	mustClose(t, s)
 }
 
-// TestLostCapacityDoesNotFit loses a device that held more than the others have room for. Every
-// block can be read with its copy from elsewhere, as many as fit are stored, and the pool goes on.
-func TestLostCapacityDoesNotFit(t *testing.T) {
-	oneClient(t)
-	t.Parallel()
-	ctx := context.Background()
+// overfull is a pool that has lost a device with more blocks than the other one has room for.
+type overfull struct {
+	*client
+	r       *rig
+	seq     vol.Seq
+	content [overfullBlocks]uint64 // the argument of noise for each block
+}
+
+const overfullBlocks = 9000
+
+func newOverfull(t *testing.T) *overfull {
 	r := newTiers(t, 20<<20, 48<<20)
 	s := r.start()
-	const blocks = 9000
-	mustCreate(t, s, 1, blocks)
-	c := newClient(t, s)
-	content := make([]uint64, blocks)
-	seq := vol.Seq(0)
-	write := func(at int) {
-		var data []byte
-		for i := range 20 {
-			content[at+i] = uint64(seq)*20 + uint64(i) + 1
-			data = append(data, noise(content[at+i])...)
-		}
-		seq++
-		c.must(c.write(1, seq, vol.BlockNo(at), data))
-	}
-	for at := 0; at < blocks; at += 20 {
-		write(at)
-		if s.segs.FreeOf(disks.Flash) > 40 && at+20 < blocks {
+	mustCreate(t, s, 1, overfullBlocks)
+	o := &overfull{client: newClient(t, s), r: r}
+	for at := 0; at < overfullBlocks; at += 20 {
+		o.renew(at, 20)
+		if s.segs.FreeOf(disks.Flash) > 40 && at+20 < overfullBlocks {
 			continue
 		}
-		s.rooms().cleaner.mu.Lock()
-		for victim, _ := s.rooms().tiers.coldest(); victim != format.NoSegment; victim, _ = s.rooms().tiers.coldest() {
-			s.rooms().cleaner.empty(victim, toDemote)
-		}
-		s.rooms().cleaner.mu.Unlock()
+		demoteAll(s)
 		if err := errors.Join(s.checkpoint(), s.checkpoint(), s.checkpoint()); err != nil {
 			t.Fatal(err)
 		}
 	}
-	id := deviceAt(t, s, "capacity").ID
+	r.cfg.Forget = []disks.ID{deviceAt(t, s, "capacity").ID}
 	mustClose(t, s)
 	r.lose("capacity")
-	r.cfg.Forget = []disks.ID{id}
-	s = r.start()
-	c = newClient(t, s)
-	v := s.Volume(1)
+	o.client = newClient(t, r.start())
+	return o
+}
+
+// renew writes new content to at most 20 blocks.
+func (o *overfull) renew(at, n int) {
+	var data []byte
+	for i := range n {
+		o.content[at+i] = uint64(o.seq)*20 + uint64(i) + 1
+		data = append(data, noise(o.content[at+i])...)
+	}
+	o.seq++
+	o.must(o.write(1, o.seq, vol.BlockNo(at), data))
+}
+
+// mustGoOn overwrites the blocks that were stored first, which takes no more than it frees, and starts the pool anew.
+func (o *overfull) mustGoOn(t *testing.T) {
+	t.Helper()
+	if d := o.s.Devices()[1]; d.State != disks.Lost || !strings.Contains(d.Stuck, "add a device") {
+		t.Errorf("%+v", d)
+	}
+	for range 5 {
+		for at := 0; at < 1000; at += 20 {
+			o.renew(at, 20)
+		}
+	}
+	if err := o.s.checkpoint(); err != nil {
+		t.Fatal(err)
+	}
+	mustClose(t, o.s)
+	mustClose(t, o.r.start())
+}
+
+// TestLostCapacityDoesNotFit: every block can be read with its copy from elsewhere, as many as fit are stored, and the
+// pool goes on.
+func TestLostCapacityDoesNotFit(t *testing.T) {
+	oneClient(t)
+	t.Parallel()
+	ctx, o := t.Context(), newOverfull(t)
+	v := o.s.Volume(1)
 	buf := make([]byte, dedup.BlockSize)
 	stored, refused := 0, 0
-	for no := range uint64(blocks) {
+	for no := range uint64(overfullBlocks) {
 		err := v.Read(ctx, no*dedup.BlockSize, buf)
 		if bad := (*CorruptError)(nil); errors.As(err, &bad) {
-			b, _ := c.reduce(noise(content[no]), false)
+			b, _ := o.reduce(noise(o.content[no]), false)
 			if err = v.Repair(ctx, vol.BlockNo(no), b); errors.Is(err, ErrNoSpace) {
 				refused++
 			} else if stored++; err != nil {
@@ -182,27 +207,14 @@ func TestLostCapacityDoesNotFit(t *testing.T) {
 			}
 			err = v.Read(ctx, no*dedup.BlockSize, buf)
 		}
-		if err != nil || !bytes.Equal(buf, noise(content[no])) {
+		if err != nil || !bytes.Equal(buf, noise(o.content[no])) {
 			t.Fatalf("block %d: %v", no, err)
 		}
 	}
 	if stored < 1000 || refused < 1000 {
 		t.Fatalf("%d blocks were stored, %d refused", stored, refused)
 	}
-	if d := s.Devices()[1]; d.State != disks.Lost || !strings.Contains(d.Stuck, "add a device") {
-		t.Errorf("%+v", d)
-	}
-	for range 5 {
-		for at := 0; at < 1000; at += 20 {
-			write(at) // these were stored first: what takes no more than it frees goes on
-		}
-	}
-	if err := s.checkpoint(); err != nil {
-		t.Fatal(err)
-	}
-	mustClose(t, s)
-	s = r.start()
-	mustClose(t, s)
+	o.mustGoOn(t)
 }
 
 // TestLostMetadata loses a device that the log stood on: that is refused, with what to do.

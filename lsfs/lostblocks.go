@@ -46,12 +46,7 @@ func (s core) lostNow() (runs []Place) {
 		return cmp.Or(cmp.Compare(a.Volume, b.Volume), cmp.Compare(a.Start, b.Start))
 	})
 	for _, p := range list {
-		if n := len(runs); n > 0 && runs[n-1].Volume == p.Volume &&
-			runs[n-1].Start+vol.BlockNo(runs[n-1].Blocks) == p.Start {
-			runs[n-1].Blocks++
-			continue
-		}
-		runs = append(runs, p)
+		runs = addPlace(runs, p, len(list))
 	}
 	return runs
 }

@@ -10,15 +10,19 @@ import (
 // block of a lost device takes room for good, so it must leave the room that overwriting needs.
 func (s *Store) roomToMove(moves []move) error {
 	logged := 0
+	var lost *disks.Disk
 	for i := range moves {
 		logged += moves[i].logged()
+		if d := s.segs.DiskOf(moves[i].old.Segment()); d != nil && d.Lost() && moves[i].logged() > 0 {
+			lost = d
+		}
 	}
 	full := !s.fitsMoves(len(moves), logged) && (len(moves) != 1 || logged > 0)
-	if m := s.segs.DiskOf(moves[0].old.Segment()); m != nil && m.Lost() && moves[0].logged() > 0 {
+	if lost != nil {
 		if full = full || s.low(); full {
-			s.members.Stuck(m, "the other devices have no room for the blocks that stood there: add a device")
-		} else if s.members.IsStuck(m) && s.restFits(m) {
-			s.members.Stuck(m, "")
+			s.members.Stuck(lost, "the other devices have no room for the blocks that stood there: add a device")
+		} else if s.members.IsStuck(lost) && s.restFits(lost) {
+			s.members.Stuck(lost, "")
 		}
 	}
 	if full {

@@ -81,9 +81,6 @@ func (k *refetcher) lostDisks() (list []*disks.Disk) {
 
 // all attempts each missing block once.
 func (k *refetcher) all(ctx context.Context) error {
-	if k.donor.Load() == nil {
-		return nil
-	}
 	lost := k.lostDisks()
 	isLost := func(a format.Addr) bool { return a != 0 && slices.Contains(lost, k.segs.DiskOf(a.Segment())) }
 	job := placeRepairs{blocks: identitySet{}, throttle: k.rest, done: k.count,

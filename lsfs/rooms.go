@@ -45,7 +45,18 @@ func (r *rooms) furnish(s *Store, c *Config) {
 }
 
 func (r *rooms) repairer(s *Store) repairer {
-	return repairer{core: core{s}, donor: &r.donor, red: dedup.NewReducer(s.cfg.Key)}
+	return repairer{core: core{s}, donor: r.askDonor, red: dedup.NewReducer(s.cfg.Key)}
+}
+
+// askDonor is the Donor of SetDonor.
+func (r *rooms) askDonor(ctx context.Context, list []Wanted) {
+	if donor := r.donor.Load(); donor != nil {
+		(*donor)(ctx, list)
+		return
+	}
+	for i := range list {
+		list[i].Err = ErrNoDonor
+	}
 }
 
 func (r *rooms) furnishScrub(s *Store, c *Config) {

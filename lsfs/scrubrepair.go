@@ -110,7 +110,7 @@ func (k *scrubRepairs) settle(ctx context.Context) error {
 			failed.add(r.bid)
 			for _, p := range r.places {
 				if was := noted[r.bid]; was != nil {
-					was.places = addPlace(was.places, p)
+					was.places = addPlace(was.places, p, placesMax)
 				}
 			}
 		}

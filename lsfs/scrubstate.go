@@ -1,11 +1,8 @@
 package lsfs
 
 import (
-	"fmt"
 	"slices"
 	"time"
-
-	"github.com/twinsan/twinsan/vol"
 )
 
 // ScrubPhase is the kind of data that a pass is verifying.
@@ -62,15 +59,4 @@ type ScrubStatus struct {
 	Left      time.Duration // at the speed so far; 0: not known
 	NextPass  time.Time     // when the next one begins by itself
 	Reclaim   bool          // false: a count was too low, no space is freed until a pass finds all right
-}
-
-// Place is a run of blocks of a volume.
-type Place struct {
-	Volume vol.ID
-	Start  vol.BlockNo
-	Blocks uint64
-}
-
-func (p Place) String() string {
-	return fmt.Sprintf("volume %d blocks %d to %d", p.Volume, p.Start, uint64(p.Start)+p.Blocks-1)
 }

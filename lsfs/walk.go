@@ -14,7 +14,7 @@ import (
 // readThrottle is called after n bytes were read in the time took. It waits as long as the walk has to rest.
 type readThrottle func(ctx context.Context, n int, took time.Duration) error
 
-// eachCountedLeaf calls f for the leaves of all maps: those of volumes and snapshots, and those that are about to be
+// eachCountedLeaf calls f for the leaves of all maps of volumes and snapshots, including trees that are about to be
 // shed. f runs under the read lock and gets the leaf as it is at that moment, without the words that its elder counts.
 // skip excludes leaves before they are read. A page with several parents is walked once. Leaves that are read for the
 // walk do not stay in RAM. The walk goes on after a page that cannot be read, and returns the first such error at the
@@ -53,13 +53,14 @@ func (c core) leafWalk(throttle readThrottle, f func(v vol.ID, first uint64, lea
 func (w *leafWalk) close() { device.FreeAligned(w.buf) }
 
 // eachLiveLeaf walks the maps of holders, without the trees that are about to be shed. After each leaf it calls between
-// without the lock, and goes on if that returns true. It skips pages that cannot be read: see w.unreadable.
+// with the index of the holder and without the lock, and goes on if that returns true. It skips pages that cannot be
+// read: see w.unreadable.
 func (w *leafWalk) eachLiveLeaf(ctx context.Context, holders []*Volume,
-	between func(v *Volume) (more bool, err error)) (err error) {
-	for _, v := range holders {
+	between func(holder int) (more bool, err error)) (err error) {
+	for n, v := range holders {
 		for i, more := uint64(0), true; i != lastSlot; {
 			if i, err = w.step(ctx, v, -1, i); err == nil {
-				more, err = between(v)
+				more, err = between(n)
 			}
 			if err != nil || !more {
 				return err

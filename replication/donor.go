@@ -1,15 +1,8 @@
 package replication
 
 import (
-	"cmp"
-	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"math"
-	"slices"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs"
@@ -17,134 +10,6 @@ import (
 	"github.com/twinsan/twinsan/replication/wire"
 	"github.com/twinsan/twinsan/vol"
 )
-
-// Intact fetches blocks from any other nodes. Equal fingerprints mean equal content, so even a stale
-// replica is a safe source. Intact is the donor of the store (lsfs.Donor).
-func (n *Node) Intact(ctx context.Context, list []lsfs.Wanted) {
-	fetchWanted(slices.Collect(maps.Keys(*n.peers.Load())), n.linkTo, list, ctx.Done())
-}
-
-// fetchWanted asks one node after the other for the blocks of a list that are still missing.
-func fetchWanted(nodes []NodeID, linkTo func(NodeID) *link.Link, list []lsfs.Wanted, cancel <-chan struct{}) {
-	missing := make([]*lsfs.Wanted, len(list))
-	for i := range list {
-		missing[i], list[i].Err = &list[i], lsfs.ErrNoDonor
-	}
-	found := func(w *lsfs.Wanted) bool { return w.Err == nil }
-	for _, id := range nodes {
-		if l := linkTo(id); l != nil {
-			fetchTogether(l, missing, cancel)
-			missing = slices.DeleteFunc(missing, found)
-			fetchEach(l, missing, cancel)
-			missing = slices.DeleteFunc(missing, found)
-		}
-	}
-}
-
-// A call of fetchTogether asks for fetchBlocks at most, since the link's other frames wait behind its
-// answer. fetchCalls are under way at a time.
-const fetchBlocks, fetchCalls = 64, 4
-
-// fetchTogether asks a node for the blocks at the first places of a list, with one call for many blocks
-// of a volume or snapshot: the node reads neighbours in one I/O. It takes the blocks that have the right
-// fingerprints. The order of list changes.
-func fetchTogether(l *link.Link, list []*lsfs.Wanted, cancel <-chan struct{}) {
-	place := func(w *lsfs.Wanted) (p lsfs.Place) {
-		if len(w.Places) > 0 {
-			p = w.Places[0]
-		}
-		return p
-	}
-	slices.SortFunc(list, func(a, b *lsfs.Wanted) int {
-		return cmp.Or(cmp.Compare(place(a).Volume, place(b).Volume), cmp.Compare(place(a).Start, place(b).Start))
-	})
-	var calls errgroup.Group
-	calls.SetLimit(fetchCalls)
-	for len(list) > 0 {
-		first, index := place(list[0]), []uint32{0}
-		for _, w := range list[1:min(len(list), fetchBlocks)] {
-			p := place(w)
-			if p.Volume != first.Volume || p.Start-first.Start > math.MaxUint32 {
-				break
-			}
-			index = append(index, uint32(p.Start-first.Start))
-		}
-		part := list[:len(index)]
-		if list = list[len(index):]; first.Blocks == 0 || len(part) == 1 {
-			continue
-		}
-		calls.Go(func() error {
-			blocks, err := fetchAt(l, placeHeader(first.Volume, first.Start), part[0].Fingerprint, index, cancel)
-			for i, b := range blocks {
-				if b.Fingerprint == part[i].Fingerprint {
-					part[i].Block, part[i].Err = b, nil
-				}
-			}
-			return err
-		})
-	}
-	_ = calls.Wait() // the blocks that are left are asked for one by one
-}
-
-// fetchEach asks a node for each block of a list by itself, at one place after the other.
-func fetchEach(l *link.Link, list []*lsfs.Wanted, cancel <-chan struct{}) {
-	var calls errgroup.Group
-	calls.SetLimit(fetchMost)
-	for _, w := range list {
-		asks := make([]wire.Header, max(len(w.Places), 1)) // each asks by fingerprint too
-		for i, p := range w.Places {
-			asks[i] = placeHeader(p.Volume, p.Start)
-		}
-		calls.Go(func() error {
-			for _, h := range asks {
-				if w.Block, w.Err = fetchFrom(l, h, w.Fingerprint, cancel); w.Err == nil {
-					break
-				}
-			}
-			return nil
-		})
-	}
-	_ = calls.Wait() // each block has its own error
-}
-
-// placeHeader names a block of a volume or snapshot in a request of fetchFrom.
-func placeHeader(id vol.ID, block vol.BlockNo) wire.Header {
-	return wire.Header{Volume: uint64(id), Epoch: uint64(block) + 1}
-}
-
-// fetchFrom asks one node for a block. h is zero, or a placeHeader.
-func fetchFrom(l *link.Link, h wire.Header, fp dedup.Fingerprint, cancel <-chan struct{}) (dedup.Block, error) {
-	blocks, err := fetchAt(l, h, fp, nil, cancel)
-	if err != nil {
-		return dedup.Block{}, err
-	}
-	return blocks[0], nil
-}
-
-// fetchAt asks one node for the blocks at these distances from the place in h, whatever their content.
-// Without an index, or from a node of the first release, it gets one block: that of fp.
-func fetchAt(l *link.Link, h wire.Header, fp dedup.Fingerprint, index []uint32,
-	cancel <-chan struct{}) ([]dedup.Block, error) {
-	var distances []byte
-	if index != nil {
-		distances = wire.AppendIndex(nil, index)
-	}
-	rep, err := l.Call(h, wire.Fetch, fp[:], distances, cancel)
-	if err != nil {
-		return nil, err
-	}
-	_, blocks, err := wire.DecodeContent(rep.Meta, rep.Data)
-	if err == nil && len(blocks) != 1 && (index == nil || len(blocks) != len(index)) {
-		err = fmt.Errorf("%w: %d blocks", wire.ErrFrame, len(blocks))
-	}
-	if err != nil {
-		return nil, fmt.Errorf("the blocks of node %d: %w", l.Peer, err)
-	}
-	return blocks, nil
-}
-
-// anyContent is sent instead of a fingerprint to ask for a block by its place alone.
-var anyContent dedup.Fingerprint
 
 // takeFetch decodes a Fetch, and has it answered.
 func (n *Node) takeFetch(l *link.Link, h wire.Header, meta, data []byte) (err error) {
@@ -167,7 +32,7 @@ func (n *Node) serveFetch(l *link.Link, h wire.Header, fp dedup.Fingerprint, ind
 	id, start := vol.ID(h.Volume), vol.BlockNo(h.Epoch-1)
 	blocks, err := make([]dedup.Block, 1), error(nil)
 	if index != nil {
-		blocks, err = n.storedAt(id, start, index)
+		blocks, _, err = n.storedAt(id, start, index)
 	} else {
 		index = []uint32{0}
 		blocks[0], err = n.pool.ReadFingerprint(n.ctx, &fp, make([]byte, blockSize))
@@ -183,28 +48,29 @@ func (n *Node) serveFetch(l *link.Link, h wire.Header, fp dedup.Fingerprint, ind
 	l.Reply(h, meta, data)
 }
 
-// storedAt reads blocks from a replica or snapshot here.
-func (n *Node) storedAt(id vol.ID, start vol.BlockNo, index []uint32) ([]dedup.Block, error) {
+// storedAt reads blocks from a replica or snapshot here. whole is true for a replica that is not being filled.
+func (n *Node) storedAt(id vol.ID, start vol.BlockNo, index []uint32) (blocks []dedup.Block, whole bool, err error) {
 	var source chunkSource
-	if c := n.pool.Copy(id); c != nil {
+	c := n.pool.Copy(id)
+	if c != nil {
 		source = c
 	} else if s := n.pool.Snapshot(id); s != nil {
 		source = s
 	} else {
-		return nil, lsfs.ErrNotFound
+		return nil, false, lsfs.ErrNotFound
 	}
-	blocks := make([]dedup.Block, len(index))
-	return blocks, source.ReadChosen(n.ctx, start, index, blocks, make([]byte, len(index)*blockSize))
+	blocks = make([]dedup.Block, len(index))
+	err = source.ReadChosen(n.ctx, start, index, blocks, make([]byte, len(index)*blockSize))
+	return blocks, c != nil && !c.Meta().Inconsistent, err
 }
 
 // intactAt reads a block from its place here, and returns it if the fingerprint is the right one.
 func (n *Node) intactAt(id vol.ID, block vol.BlockNo, fp dedup.Fingerprint) (dedup.Block, error) {
-	c := n.pool.Copy(id)
-	one, err := n.storedAt(id, block, []uint32{0})
+	one, whole, err := n.storedAt(id, block, []uint32{0})
 	if err != nil {
 		return dedup.Block{}, err
 	}
-	if fp == anyContent && c != nil && !c.Meta().Inconsistent {
+	if fp == anyContent && whole {
 		return one[0], nil
 	}
 	if one[0].Fingerprint != fp || one[0].Encoding == dedup.Zero {

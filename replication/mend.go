@@ -110,7 +110,7 @@ func (m *mender) refill(start vol.BlockNo) (from NodeID, err error) {
 		return 0, err
 	}
 	blocks := make([]dedup.Block, h.end-start)
-	if from, err = m.elsewhere(func(l *link.Link) error { return m.blocksFrom(ctx, l, start, blocks) }); err != nil {
+	if from, err = m.blocksElsewhere(ctx, start, blocks, make([]byte, len(blocks)*blockSize)); err != nil {
 		return 0, err
 	}
 	if err := m.of.vouched(h.term); err != nil {
@@ -158,12 +158,13 @@ func (m *mender) replace(ctx context.Context, h *hold, version vol.Seq, blocks [
 	return m.aside.storeOwned(ctx, works, h.term)
 }
 
-// elsewhere calls f for one after the other of the copies that count, until a call succeeds.
-func (m *mender) elsewhere(f func(l *link.Link) error) (from NodeID, err error) {
+// blocksElsewhere calls blocksFrom for one after the other of the copies that count, until a call succeeds.
+func (m *mender) blocksElsewhere(ctx context.Context, start vol.BlockNo, dst []dedup.Block,
+	plain []byte) (from NodeID, err error) {
 	err = errors.New("no other copy that counts is in reach")
 	for _, id := range *m.policy.members.Load() {
 		if l := m.linkTo(id); l != nil && id != m.self {
-			if err = f(l); err == nil {
+			if err = m.blocksFrom(ctx, l, start, dst, plain); err == nil {
 				return id, nil
 			}
 		}
@@ -176,28 +177,30 @@ func (m *mender) elsewhere(f func(l *link.Link) error) (from NodeID, err error) 
 func (m *mender) read(off uint64, dst []byte) error {
 	first := off / blockSize
 	blocks := make([]dedup.Block, (off+uint64(len(dst))+blockSize-1)/blockSize-first)
-	if _, err := m.elsewhere(func(l *link.Link) error {
-		return m.blocksFrom(m.ctx, l, vol.BlockNo(first), blocks)
-	}); err != nil {
+	plain := make([]byte, len(blocks)*blockSize)
+	if _, err := m.blocksElsewhere(m.ctx, vol.BlockNo(first), blocks, plain); err != nil {
 		m.log.Error("blocks cannot be read from another copy", "block", first, "err", err)
 		return ErrMedium
 	}
 	m.mend(vol.BlockNo(first), vol.BlockNo(first)+vol.BlockNo(len(blocks)))
-	return m.decode(dst, off%blockSize, blocks)
+	copy(dst, plain[off%blockSize:])
+	return nil
 }
 
-// blocksFrom fetches consecutive blocks by their place from another node's copy.
-func (m *mender) blocksFrom(ctx context.Context, l *link.Link, start vol.BlockNo, dst []dedup.Block) error {
+// blocksFrom fetches consecutive blocks by their place from another node's copy, and decodes them into plain.
+func (m *mender) blocksFrom(ctx context.Context, l *link.Link, start vol.BlockNo, dst []dedup.Block,
+	plain []byte) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(fetchMost)
 	for i := range dst {
 		g.Go(func() error {
+			plain := plain[i*blockSize:][:blockSize]
 			b, err := fetchFrom(l, placeHeader(m.id, start+vol.BlockNo(i)), anyContent, ctx.Done())
 			if err != nil || b.Encoding == dedup.Zero {
 				dst[i] = dedup.Block{}
+				clear(plain)
 				return err
 			}
-			plain := make([]byte, blockSize)
 			if err := dedup.Decode(plain, b.Encoding, b.Data); err != nil {
 				return err
 			}
@@ -210,159 +213,3 @@ func (m *mender) blocksFrom(ctx context.Context, l *link.Link, start vol.BlockNo
 	}
 	return g.Wait()
 }
-
-// repair fetches a damaged block by its fingerprint from another replica and stores it. Equal
-// fingerprints mean equal content, so even a stale replica is a safe source. If no replica has the
-// block, the store gives it up (GiveUp), unless it finds the content elsewhere in its own pool. If this
-// pool has no room for the block, the error is *unstored.
-func (m *mender) repair(c chunkSource, bad *lsfs.CorruptError) error {
-	err := errors.New("no other replica is in reach")
-	for _, r := range *m.policy.replicas.Load() {
-		if r.Node == m.self {
-			continue
-		}
-		l := m.linkTo(r.Node)
-		if l == nil {
-			continue
-		}
-		var b dedup.Block
-		// A replica that lacks the snapshot may still have the block in the volume.
-		for _, id := range slices.Compact([]vol.ID{bad.Volume, m.id}) {
-			if b, err = fetchFrom(l, placeHeader(id, bad.Block), bad.Fingerprint, m.ctx.Done()); err == nil {
-				break
-			}
-		}
-		if err != nil {
-			continue
-		}
-		if err = c.Repair(m.ctx, bad.Block, b); err == nil {
-			m.tell(levelWarn, "block-repaired", "a damaged block (%v) was replaced by the intact copy of node %d", bad,
-				r.Node)
-			return nil
-		}
-		if errors.Is(err, lsfs.ErrNoSpace) {
-			return &unstored{b}
-		}
-	}
-	if bad.BID != 0 {
-		if again, failed := c.GiveUp(m.ctx, bad.Block, bad.Fingerprint); again && failed == nil {
-			return nil
-		}
-	}
-	return err
-}
-
-// readIntact reads the stored form of chosen blocks, and repairs damaged ones from another replica. If no replica has a
-// block, and lost allows it, the block becomes a lost one (Y8); else the error is a *badBlock.
-func (m *mender) readIntact(ctx context.Context, c chunkSource, start vol.BlockNo, index []uint32, dst []dedup.Block,
-	buf []byte, lost func(bad *lsfs.CorruptError) bool) error {
-	for attempt := 0; ; attempt++ {
-		err := c.ReadChosen(ctx, start, index, dst, buf)
-		var bad *lsfs.CorruptError
-		if err == nil || !errors.As(err, &bad) || bad.Fingerprint == (dedup.Fingerprint{}) || attempt == 2*len(dst) {
-			return err
-		}
-		if err = m.repair(c, bad); err == nil {
-			continue
-		}
-		k, found := slices.BinarySearch(index, uint32(bad.Block-start))
-		var intact *unstored
-		if found && errors.As(err, &intact) {
-			dst[k] = intact.block
-		} else if !found || !lost(bad) {
-			return fmt.Errorf("%w: %w", &badBlock{bad.Block}, err)
-		} else {
-			dst[k] = dedup.LostBlock(bad.Fingerprint)
-		}
-		if err := m.readIntact(ctx, c, start, index[:k], dst[:k], buf, lost); err != nil {
-			return err
-		}
-		return m.readIntact(ctx, c, start, index[k+1:], dst[k+1:], buf[(k+1)*blockSize:], lost)
-	}
-}
-
-// fetch reads from the local copy. On the way it repairs damaged blocks from another replica.
-func (m *mender) fetch(off uint64, dst []byte) error {
-	c := m.of.localCopy()
-	if c == nil {
-		return errElsewhere
-	}
-	for attempt := 0; ; attempt++ {
-		err := c.Read(m.ctx, off, dst)
-		var bad *lsfs.CorruptError
-		if err == nil || !errors.As(err, &bad) {
-			return orElsewhere(err)
-		}
-		if attempt == len(dst)/blockSize+2 { // repaired blocks cannot be read either: the device reads nothing
-			return m.read(off, dst)
-		}
-		if bad.Fingerprint == (dedup.Fingerprint{}) { // damaged metadata and not a damaged block
-			m.log.Error("metadata cannot be read", "err", err)
-			return m.read(off, dst)
-		}
-		// A repair takes a round trip and a commit. The store fetches all blocks of a lost device anyway, so
-		// a read that meets several does not wait for that many.
-		if attempt == 1 && bad.OnLostDevice() && m.borrow(c, off, dst) == nil {
-			return nil
-		}
-		if err := m.repair(c, bad); err != nil && !errors.As(err, new(*unstored)) { // else it is in the cache
-			m.log.Error("block cannot be repaired", "block", bad.Block, "err", err)
-			return &badBlock{bad.Block}
-		}
-	}
-}
-
-// borrow reads a range from other replicas, by the fingerprints that the local copy has there. It stores
-// nothing.
-func (m *mender) borrow(c Copy, off uint64, dst []byte) error {
-	first := vol.BlockNo(off / blockSize)
-	fps := make([]dedup.Fingerprint, (off%blockSize+uint64(len(dst))+blockSize-1)/blockSize)
-	if err := c.Fingerprints(m.ctx, first, fps); err != nil {
-		return err
-	}
-	var wanted []lsfs.Wanted
-	for i, fp := range fps {
-		if fp != (dedup.Fingerprint{}) {
-			at := lsfs.Place{Volume: m.id, Start: first + vol.BlockNo(i), Blocks: 1}
-			wanted = append(wanted, lsfs.Wanted{Fingerprint: fp, Places: []lsfs.Place{at}})
-		}
-	}
-	var others []NodeID
-	for _, r := range *m.policy.replicas.Load() {
-		if r.Node != m.self {
-			others = append(others, r.Node)
-		}
-	}
-	fetchWanted(others, m.linkTo, wanted, m.ctx.Done())
-	blocks := make([]dedup.Block, len(fps))
-	for _, w := range wanted {
-		if w.Err != nil {
-			return w.Err
-		}
-		w.Block.Fingerprint = w.Fingerprint // the one that decode verifies
-		blocks[w.Places[0].Start-first] = w.Block
-	}
-	return m.decode(dst, off%blockSize, blocks)
-}
-
-// decode fills dst with the content of blocks from another node, without the first skip bytes.
-func (m *mender) decode(dst []byte, skip uint64, blocks []dedup.Block) error {
-	plain := make([]byte, blockSize)
-	for i := range blocks {
-		b := &blocks[i]
-		if err := dedup.Decode(plain, b.Encoding, b.Data); err != nil {
-			return err
-		}
-		if b.Fingerprint != (dedup.Fingerprint{}) && m.reducers.fingerprint(plain) != b.Fingerprint { // CHECKED
-			return fmt.Errorf("%w: a block is not what its fingerprint says", wire.ErrFrame)
-		}
-		dst, skip = dst[copy(dst, plain[skip:]):], 0
-	}
-	return nil
-}
-
-// unstored is the error for an intact copy of a damaged block that finds no room in this node's pool. A
-// read finds the copy in the cache.
-type unstored struct{ block dedup.Block }
-
-func (e *unstored) Error() string { return "no room for an intact copy of a damaged block" }

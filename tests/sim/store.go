@@ -580,6 +580,28 @@ func (c *localCopy) Repair(ctx context.Context, no vol.BlockNo, b dedup.Block) e
 	})
 }
 
+func (c *localCopy) RepairRange(ctx context.Context, start, end vol.BlockNo, donor lsfs.Donor) (n int, err error) {
+	var list []lsfs.Wanted
+	if err := c.with(func(v *diskVolume) error {
+		for no := start; no < end; no++ {
+			if x := v.at[no]; x != nil && x.rotten {
+				at := lsfs.Place{Volume: c.id, Start: no, Blocks: 1}
+				list = append(list, lsfs.Wanted{Fingerprint: x.fp, Places: []lsfs.Place{at}})
+			}
+		}
+		return nil
+	}); err != nil {
+		return 0, err
+	}
+	donor(ctx, list)
+	for _, w := range list {
+		if w.Err == nil && c.Repair(ctx, w.Places[0].Start, w.Block) == nil {
+			n++
+		}
+	}
+	return n, nil
+}
+
 func (c *localCopy) PinAt(no vol.BlockNo, fp *dedup.Fingerprint) (id lsfs.BID, ok bool) {
 	err := c.with(func(v *diskVolume) error {
 		x := v.at[no]

@@ -2,6 +2,7 @@ package lsfs
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"testing"
 	"time"
@@ -14,16 +15,18 @@ import (
 // blockDonor is a donor that looks for one block.
 type blockDonor func(ctx context.Context, fp dedup.Fingerprint, places []Place) (dedup.Block, error)
 
-// setBlockDonor sets a donor that gets one block at a time.
-func (s *Store) setBlockDonor(d blockDonor) {
+func (s *Store) setBlockDonor(d blockDonor) { s.SetDonor(oneByOne(d)) }
+
+// oneByOne makes a donor that gets one block at a time.
+func oneByOne(d blockDonor) Donor {
 	var mu sync.Mutex
-	s.SetDonor(func(ctx context.Context, list []Wanted) {
+	return func(ctx context.Context, list []Wanted) {
 		mu.Lock()
 		defer mu.Unlock()
 		for i := range list {
 			list[i].Block, list[i].Err = d(ctx, list[i].Fingerprint, list[i].Places)
 		}
-	})
+	}
 }
 
 // placesOf walks the maps, and returns places of a block.
@@ -33,7 +36,7 @@ func placesOf(t *testing.T, s *Store, b BID) (places []Place) {
 	err := core{s}.eachCountedLeaf(t.Context(), unhurried, nil, func(v vol.ID, first uint64, _ uint32, leaf []byte) {
 		for i := range format.WordsPerPage {
 			if BID(format.Word(leaf, i)) == b {
-				places = addPlace(places, Place{v, vol.BlockNo(first) + vol.BlockNo(i), 1})
+				places = addPlace(places, Place{v, vol.BlockNo(first) + vol.BlockNo(i), 1}, placesMax)
 			}
 		}
 	})
@@ -52,5 +55,30 @@ func byPlaceOnly(content func(id vol.ID, block uint64) []byte) blockDonor {
 		c := client{red: dedup.NewReducer(testKey)}
 		b, _ := c.reduce(content(places[0].Volume, uint64(places[0].Start)), false)
 		return b, nil
+	}
+}
+
+// TestRepairBesideUnreadableIdentities: a page of identities becomes unreadable while copies are fetched. The blocks of
+// other pages are replaced all the same.
+func TestRepairBesideUnreadableIdentities(t *testing.T) {
+	const blocks = 2*format.EntriesPerPage - 1
+	r := newRig(t, 1, 16<<20)
+	s := r.start()
+	defer mustClose(t, s)
+	v := mustCreate(t, s, 1, blocks)
+	fillNoise(newClient(t, s), new(vol.Seq), blocks, 1)
+	if err := errors.Join(s.checkpoint(), s.checkpoint()); err != nil {
+		t.Fatal(err)
+	}
+	n, err := v.RepairRange(t.Context(), 0, blocks, func(ctx context.Context, list []Wanted) {
+		oneByOne(noiseByPlace)(ctx, list)
+		s.mu.RLock()
+		_, page, _ := s.entryOf(1)
+		s.mu.RUnlock()
+		r.spoilPage(s, page)
+		forgetPages(s)
+	})
+	if err != nil || n != format.EntriesPerPage {
+		t.Errorf("%d blocks were replaced: %v", n, err)
 	}
 }

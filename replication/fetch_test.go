@@ -8,7 +8,6 @@ import (
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs"
-	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -114,53 +113,5 @@ func TestIntactMany(t *testing.T) {
 	}
 	if n := singles.Load(); n != 3 {
 		t.Errorf("%d blocks were asked for by themselves", n)
-	}
-}
-
-// lostDevice is a copy whose blocks from a number on were on a device that was given up.
-type lostDevice struct {
-	Copy
-	from *atomic.Uint64
-}
-
-func (c lostDevice) TryRead(uint64, []byte) bool { return false }
-
-func (c lostDevice) Read(ctx context.Context, off uint64, dst []byte) error {
-	no := vol.BlockNo(c.from.Load())
-	if off+uint64(len(dst)) <= uint64(no)*blockSize {
-		return c.Copy.Read(ctx, off, dst)
-	}
-	var fp [1]dedup.Fingerprint
-	if err := c.Fingerprints(ctx, no, fp[:]); err != nil {
-		return err
-	}
-	return &lsfs.CorruptError{BID: 1, Volume: 1, Block: no, Fingerprint: fp[0], What: "block", Err: disks.ErrLost}
-}
-
-func (c lostDevice) Repair(context.Context, vol.BlockNo, dedup.Block) error {
-	c.from.Add(1)
-	return nil
-}
-
-// TestReadOfLostDevice: a long read on an owner that has lost a device waits for one repair only.
-func TestReadOfLostDevice(t *testing.T) {
-	t.Parallel()
-	b := newBench(t)
-	const size = 1 << 20
-	var from [3]atomic.Uint64
-	b.wrap = func(id NodeID, p Pool) Pool {
-		from[id].Store(size / blockSize)
-		return wrappedPool{p, func(c Copy) Copy { return lostDevice{c, &from[id]} }}
-	}
-	a, _ := b.pair(size)
-	want := pattern(1, size)
-	clear(want[20*blockSize : 30*blockSize])
-	a.write(t, 0, want)
-	from[1].Store(10)
-	if got := a.read(t, 512, size-1024); !bytes.Equal(got, want[512:size-512]) {
-		t.Error("the content differs")
-	}
-	if repairs := from[1].Load() - 10; repairs != 1 {
-		t.Errorf("%d repairs", repairs)
 	}
 }

@@ -1,0 +1,136 @@
+package lsfs
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/twinsan/twinsan/dedup"
+	"github.com/twinsan/twinsan/lsfs/format"
+	"github.com/twinsan/twinsan/vol"
+)
+
+// Donor gets intact copies of blocks from other replicas: it sets Block or Err of each entry. The caller verifies them
+// against the fingerprints. Donor may block, and may be called concurrently.
+type Donor func(ctx context.Context, list []Wanted)
+
+// ErrNoDonor is the error of a Wanted block for which no other replica could be asked.
+var ErrNoDonor = errors.New("no other node is in reach")
+
+// Wanted is a block that a Donor is asked for.
+type Wanted struct {
+	Fingerprint dedup.Fingerprint
+	Places      []Place // some of its places in volumes and snapshots; there may be none
+
+	Block dedup.Block
+	Err   error
+}
+
+// repairer replaces damaged blocks by intact copies: from RAM, from an equal block of this pool, or from another
+// replica. A replica finds a block by its fingerprint only while its index has it, which in a large pool is rare. Else
+// it needs a place of the block, and finding places takes a walk of all maps (byPlace). A repairer is for one
+// goroutine.
+type repairer struct {
+	core  repairStore
+	donor Donor
+	red   *dedup.Reducer
+	plain [dedup.BlockSize]byte
+	ops   int64 // for yield
+}
+
+// repairStore is what repairing blocks needs of the store.
+type repairStore interface {
+	entry(b BID, e *format.Entry, f func()) (alive bool, err error)
+	holders() []*Volume
+	leafWalk(throttle readThrottle, f func(v vol.ID, first uint64, leaf uint32, data []byte)) *leafWalk
+	cachedBlock(b BID, block []byte) bool
+	ReadFingerprint(ctx context.Context, fp *dedup.Fingerprint, buf []byte) (dedup.Block, error)
+	replaceDamaged(list ...intactCopy) error
+	yield(worked time.Duration, ops int64, stop <-chan struct{}) int64
+}
+
+// repair is the attempt to replace one block.
+type repair struct {
+	suspect
+	places []Place     // at most placesMax
+	copy   dedup.Block // set by the attempt
+	err    error       // nil: it is replaced; errNoRoom: there is an intact copy, but no room for it
+}
+
+// copyless says whether the attempt has found no intact copy.
+func (r *repair) copyless() bool { return r.err != nil && !errors.Is(r.err, errNoRoom) }
+
+// So many blocks are fetched at once, and so many are stored with one commit, for which operations wait.
+const fetchedTogether, storedTogether = 512, 128
+
+// replace attempts all repairs of a list.
+func (k *repairer) replace(ctx context.Context, list []repair) {
+	for part := range slices.Chunk(list, fetchedTogether) {
+		k.fetch(ctx, part)
+		var found []*repair
+		for i := range part {
+			r := &part[i]
+			if r.err == nil {
+				r.err = decodeCopy(k.plain[:], &r.copy, &r.e.Fingerprint, k.red)
+			}
+			if r.err == nil {
+				found = append(found, r)
+			}
+		}
+		for together := range slices.Chunk(found, storedTogether) {
+			k.store(together)
+		}
+	}
+}
+
+// store stores the copies of a list with one commit. A block whose identity cannot be read makes that commit fail, so
+// store then tries each half.
+func (k *repairer) store(list []*repair) {
+	copies := make([]intactCopy, len(list))
+	for i, r := range list {
+		copies[i] = intactCopy{r.bid, r.e.Addr, r.copy}
+	}
+	err := k.core.replaceDamaged(copies...)
+	if half := len(list) / 2; half > 0 && errors.As(err, new(*CorruptError)) {
+		k.store(list[:half])
+		k.store(list[half:])
+		return
+	}
+	for _, r := range list {
+		r.err = err
+	}
+}
+
+// fetch gets a copy of each block, or else sets its error.
+func (k *repairer) fetch(ctx context.Context, list []repair) {
+	var wanted []Wanted
+	var of []*repair
+	for i := range list {
+		r := &list[i]
+		r.copy, r.err = k.ownCopy(ctx, &r.suspect)
+		if r.err != nil && r.e.Fingerprint != (dedup.Fingerprint{}) { // a missing identity has no fingerprint
+			wanted, of = append(wanted, Wanted{Fingerprint: r.e.Fingerprint, Places: r.places}), append(of, r)
+		}
+	}
+	if len(wanted) == 0 {
+		return
+	}
+	k.donor(ctx, wanted)
+	for i, r := range of {
+		r.copy, r.err = wanted[i].Block, wanted[i].Err
+	}
+}
+
+// ownCopy looks for the content of a block in the cache, and among the other blocks of this pool.
+func (k *repairer) ownCopy(ctx context.Context, l *suspect) (dedup.Block, error) {
+	plain := k.plain[:]
+	if k.core.cachedBlock(l.bid, plain) && k.red.Fingerprint(plain) == l.e.Fingerprint {
+		enc, data := k.red.Encode(make([]byte, 0, dedup.EncodeRoom), plain, l.e.Encoding != dedup.Raw)
+		return dedup.Block{Fingerprint: l.e.Fingerprint, Encoding: enc, Data: data, Sum: dedup.Sum(data)}, nil
+	}
+	if l.e.Lost() { // an equal block may have been written since
+		return k.core.ReadFingerprint(ctx, &l.e.Fingerprint, make([]byte, dedup.BlockSize))
+	}
+	return dedup.Block{}, ErrNotFound
+}

@@ -1,0 +1,38 @@
+package lsfs
+
+import (
+	"context"
+	"errors"
+
+	"github.com/twinsan/twinsan/dedup"
+	"github.com/twinsan/twinsan/vol"
+)
+
+// RepairRange is for a range in which a read has met several damaged blocks. It replaces each block of the range that
+// is not in the cache by a copy from donor, and returns how many it has replaced. It does not read the blocks to tell
+// the damaged ones: a device may take seconds to refuse each, and serves nobody meanwhile. Copies for which there is no
+// room go into the cache. Blocks without a copy stay as they are.
+func (v *Volume) RepairRange(ctx context.Context, start, end vol.BlockNo, donor Donor) (replaced int, err error) {
+	s := v.s
+	var unread placeList
+	for no := start; no < end; no++ {
+		l, err := v.locate(no, nil)
+		if err != nil {
+			return 0, err
+		}
+		if l.bid != 0 && !s.l1.Contains(uint64(l.bid)) {
+			unread.add(l, Place{v.id, no, 1})
+		}
+	}
+	k := repairer{core: core{s}, donor: donor, red: dedup.NewReducer(s.cfg.Key)}
+	list := unread.take()
+	k.replace(ctx, list)
+	for i := range list {
+		if r := &list[i]; r.err == nil {
+			replaced++
+		} else if errors.Is(r.err, errNoRoom) && dedup.Decode(k.plain[:], r.copy.Encoding, r.copy.Data) == nil {
+			s.l1.Put(uint64(r.bid), k.plain[:])
+		}
+	}
+	return replaced, s.Failure()
+}

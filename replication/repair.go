@@ -1,0 +1,141 @@
+package replication
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/twinsan/twinsan/dedup"
+	"github.com/twinsan/twinsan/lsfs"
+	"github.com/twinsan/twinsan/replication/link"
+	"github.com/twinsan/twinsan/replication/wire"
+	"github.com/twinsan/twinsan/vol"
+)
+
+// Reads of the owner's copy repair the damaged blocks that they meet, from other replicas. Equal fingerprints mean
+// equal content, so even a stale replica is a safe source.
+
+// fetch reads from the local copy. On the way it repairs damaged blocks.
+func (m *mender) fetch(off uint64, dst []byte) error {
+	c := m.of.localCopy()
+	if c == nil {
+		return errElsewhere
+	}
+	next, end := vol.BlockNo(off/blockSize), vol.BlockNo((off+uint64(len(dst))+blockSize-1)/blockSize)
+	for attempt := 0; ; attempt++ {
+		err := c.Read(m.ctx, off, dst)
+		var bad *lsfs.CorruptError
+		if err == nil || !errors.As(err, &bad) {
+			return orElsewhere(err)
+		}
+		if attempt == len(dst)/blockSize+2 { // repaired blocks cannot be read either: the device reads nothing
+			return m.read(off, dst)
+		}
+		if bad.Fingerprint == (dedup.Fingerprint{}) { // damaged metadata and not a damaged block
+			m.log.Error("metadata cannot be read", "err", err)
+			return m.read(off, dst)
+		}
+		// A second damaged block is a sign of many. The blocks before next were repaired together already.
+		if attempt > 0 && next <= bad.Block {
+			start := bad.Block - min(bad.Block-next, wire.ChunkBlocks-1)
+			next = min(end, bad.Block+wire.ChunkBlocks)
+			m.repairRange(c, start, next)
+			continue
+		}
+		if err := m.repair(c, bad); err != nil && !errors.As(err, new(*unstored)) { // else it is in the cache
+			m.log.Error("block cannot be repaired", "block", bad.Block, "err", err)
+			return &badBlock{bad.Block}
+		}
+	}
+}
+
+// repair fetches a damaged block by its fingerprint and stores it. If no replica has the block, the store gives it up
+// (GiveUp), unless it finds the content elsewhere in its own pool. If this pool has no room for the block, the error is
+// *unstored.
+func (m *mender) repair(c chunkSource, bad *lsfs.CorruptError) error {
+	w := lsfs.Wanted{Fingerprint: bad.Fingerprint}
+	// A replica that lacks the snapshot may still have the block in the volume.
+	for _, id := range slices.Compact([]vol.ID{bad.Volume, m.id}) {
+		w.Places = append(w.Places, lsfs.Place{Volume: id, Start: bad.Block, Blocks: 1})
+	}
+	err := lsfs.ErrNoDonor
+	for _, l := range m.otherReplicas() {
+		if fetchOne(l, &w, m.ctx.Done()); w.Err != nil {
+			err = w.Err
+			continue
+		}
+		if err = c.Repair(m.ctx, bad.Block, w.Block); err == nil {
+			m.tell(levelWarn, "block-repaired", "a damaged block (%v) was replaced by the intact copy of node %d", bad,
+				l.Peer)
+			return nil
+		}
+		if errors.Is(err, lsfs.ErrNoSpace) {
+			return &unstored{w.Block}
+		}
+	}
+	if bad.BID != 0 {
+		if again, failed := c.GiveUp(m.ctx, bad.Block, bad.Fingerprint); again && failed == nil {
+			return nil
+		}
+	}
+	return err
+}
+
+// repairRange replaces the blocks of a range that could not be read. A block for which that fails is left to repair.
+func (m *mender) repairRange(c Copy, start, end vol.BlockNo) {
+	n, err := c.RepairRange(m.ctx, start, end, func(ctx context.Context, list []lsfs.Wanted) {
+		fetchWanted(m.otherReplicas(), list, ctx.Done())
+	})
+	if err != nil {
+		m.log.Warn("damaged blocks cannot be repaired together", "block", start, "err", err)
+	} else if n > 0 {
+		m.tell(levelWarn, "block-repaired", "a read met several damaged blocks between %d and %d; %d blocks there "+
+			"were replaced by the intact copies of other nodes", start, end-1, n)
+	}
+}
+
+// otherReplicas returns the links to the other replicas that are in reach.
+func (m *mender) otherReplicas() (links []*link.Link) {
+	for _, r := range *m.policy.replicas.Load() {
+		if l := m.linkTo(r.Node); l != nil && r.Node != m.self {
+			links = append(links, l)
+		}
+	}
+	return links
+}
+
+// readIntact reads the stored form of chosen blocks, and repairs damaged ones from another replica. If no replica has a
+// block, and lost allows it, the block becomes a lost one (Y8); else the error is a *badBlock.
+func (m *mender) readIntact(ctx context.Context, c chunkSource, start vol.BlockNo, index []uint32, dst []dedup.Block,
+	buf []byte, lost func(bad *lsfs.CorruptError) bool) error {
+	for attempt := 0; ; attempt++ {
+		err := c.ReadChosen(ctx, start, index, dst, buf)
+		var bad *lsfs.CorruptError
+		if err == nil || !errors.As(err, &bad) || bad.Fingerprint == (dedup.Fingerprint{}) || attempt == 2*len(dst) {
+			return err
+		}
+		if err = m.repair(c, bad); err == nil {
+			continue
+		}
+		k, found := slices.BinarySearch(index, uint32(bad.Block-start))
+		var intact *unstored
+		if found && errors.As(err, &intact) {
+			dst[k] = intact.block
+		} else if !found || !lost(bad) {
+			return fmt.Errorf("%w: %w", &badBlock{bad.Block}, err)
+		} else {
+			dst[k] = dedup.LostBlock(bad.Fingerprint)
+		}
+		if err := m.readIntact(ctx, c, start, index[:k], dst[:k], buf, lost); err != nil {
+			return err
+		}
+		return m.readIntact(ctx, c, start, index[k+1:], dst[k+1:], buf[(k+1)*blockSize:], lost)
+	}
+}
+
+// unstored is the error for an intact copy of a damaged block that finds no room in this node's pool. A
+// read finds the copy in the cache.
+type unstored struct{ block dedup.Block }
+
+func (e *unstored) Error() string { return "no room for an intact copy of a damaged block" }
