@@ -143,9 +143,9 @@ func (m *merger) status() MergeStatus {
 }
 
 // due says whether a pass should begin: when one was asked for, or one interval after the last one began if blocks
-// were stored since. The caller has m.mu.
+// were stored since. Without a catalogue none begins. The caller has m.mu.
 func (m *merger) due() bool {
-	return m.asked || m.interval > 0 && time.Since(m.begun) >= m.interval && m.found != m.stored()
+	return m.asked || m.open != nil && m.interval > 0 && time.Since(m.begun) >= m.interval && m.found != m.stored()
 }
 
 // loop runs passes when they are due or asked for, until stop is closed.

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/catalogue"
@@ -397,4 +399,17 @@ func TestMergeChain(t *testing.T) {
 	mustEqualAs(t, s.Volume(1), []uint64{1, 1, 1}, small)
 	mustCheck(t, s)
 	mustClose(t, s)
+}
+
+// TestMergeWithoutCatalogue: merging is off, also when its interval is over.
+func TestMergeWithoutCatalogue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newRig(t, 1, 16<<20).start()
+		defer mustClose(t, s)
+		poured(t, s, 20)
+		time.Sleep(2 * MergeInterval)
+		if m := s.Merge(); m.On || !m.Last.Started.IsZero() {
+			t.Errorf("%+v", m)
+		}
+	})
 }
