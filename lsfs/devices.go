@@ -16,6 +16,9 @@ func Format(ctx context.Context, c FormatConfig) error { return disks.Format(ctx
 // Devices lists the devices of the pool, in the order in which they joined it.
 func (s *Store) Devices() []disks.Info { return s.members.Disks() }
 
+// DeviceReadable tries reads on a device, and returns whether any succeeded. It blocks as long as the device does.
+func (s *Store) DeviceReadable(id disks.ID) bool { return s.members.Readable(id) }
+
 // AddDevice makes a device part of the pool while it is in use. It is durable on return. A device that is not empty is
 // refused (disks.ErrInUse) unless forced.
 func (s *Store) AddDevice(ctx context.Context, path string, o disks.NewDisk) (disks.Info, error) {

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/replication"
 	"github.com/twinsan/twinsan/server/cluster"
 	"github.com/twinsan/twinsan/server/status"
@@ -25,14 +24,9 @@ const (
 	stalledLooks = 3
 )
 
-// readless is how many successive looks must find that all reads of a disk have failed. Its node then fetches every
-// block from the other nodes and stores it anew, in vain.
-const readless = 3
-
-// watchDisks looks for disks that hang and for disks that cannot be read any more.
+// watchDisks looks for disks that hang.
 func (n *Node) watchDisks() func(context.Context) {
 	last, seen := uint64(0), 0
-	reads := readTallies{}
 	return func(ctx context.Context) {
 		path, number := n.store.Pending()
 		if path == "" || number != last {
@@ -43,48 +37,8 @@ func (n *Node) watchDisks() func(context.Context) {
 		}
 		if seen >= hangLooks {
 			n.diskFailed(ctx, path, fmt.Sprintf("it has not answered for %v", hangLooks*hangEvery))
-			return // calls to the store may never return
-		}
-		if seen > 0 {
-			return
-		}
-		for _, d := range n.store.Devices() {
-			if reads.failing(&d) {
-				n.diskFailed(ctx, d.Path, "nothing can be read from it")
-			}
 		}
 	}
-}
-
-// readTallies follows the reads of all disks.
-type readTallies map[disks.ID]*readTally
-
-// failing looks at a disk, and returns whether nothing can be read from it. That is no failure of a disk that was given
-// up: the node has to go on, and fetch its blocks.
-func (all readTallies) failing(d *disks.Info) bool {
-	if all[d.ID] == nil {
-		all[d.ID] = &readTally{}
-	}
-	return d.State != disks.Lost && all[d.ID].failing(d.Usage.Reads, d.Usage.ReadErrors)
-}
-
-// readTally has the counters of a disk at the last look.
-type readTally struct {
-	reads, errors int64
-	looks         int // successive looks at which all reads had failed
-}
-
-// failing takes the current counters of a disk, and returns whether nothing can be read from it.
-func (t *readTally) failing(reads, errors int64) bool {
-	all, bad := reads-t.reads, errors-t.errors
-	t.reads, t.errors = reads, errors
-	switch {
-	case bad < all:
-		t.looks = 0
-	case bad > 0:
-		t.looks++
-	}
-	return t.looks >= readless
 }
 
 // diskFailed ends this node because of a disk that holds hosts up, if another node can go on.

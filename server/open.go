@@ -159,6 +159,7 @@ func (n *Node) startWorkers() {
 		n.sendBack()
 	})
 	n.work(hangEvery, n.watchDisks())
+	n.work(hangEvery, n.watchReads())
 	k := n.Snapshots.newKeeper()
 	n.work(keeperEvery, func(ctx context.Context) { k.keep(ctx, time.Now()) })
 	n.sweeper = n.work(sweepEvery, n.sweep)

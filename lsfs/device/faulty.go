@@ -15,8 +15,8 @@ import (
 // FaultEnv is the environment variable by which tests make devices fail while they are in use, in
 // binaries with the tag "invariants". Its value is a suffix: for the device at PATH, the file
 // PATH+suffix holds words. With "read", "write" or "flush" this operation fails with EIO, with
-// "full" writes fail with ENOSPC, and with "hang" all operations wait until the word is gone.
-// Without the file the device works.
+// "sectors" only reads in the first quarter of the device do. With "full" writes fail with ENOSPC,
+// and with "hang" all operations wait until the word is gone. Without the file the device works.
 const FaultEnv = "TWINSAN_FAULT"
 
 func init() {
@@ -55,7 +55,7 @@ func (d *faultyDevice) fails(op string, off int64, n int) error {
 		time.Sleep(20 * time.Millisecond)
 	}
 	switch {
-	case d.told(op):
+	case d.told(op), op == "read" && d.told("sectors") && off < d.Size()/4:
 		return &Error{Op: op, Path: d.Path(), Off: off, Len: int64(n), Err: unix.EIO}
 	case op == "write" && d.told("full"):
 		return &Error{Op: op, Path: d.Path(), Off: off, Len: int64(n), Err: unix.ENOSPC}

@@ -105,6 +105,19 @@ func (m *Membership) find(id ID) (*Disk, error) {
 	return nil, fmt.Errorf("%w %s is not in the pool", ErrDevice, id)
 }
 
+// Readable reads two pages far apart on a disk, and returns whether one of them could be read. That tells a disk with
+// bad sectors from one that reads nothing.
+func (m *Membership) Readable(id ID) bool {
+	d, err := m.find(id)
+	if err != nil {
+		return false
+	}
+	page := device.AlignedBuffer(format.PageSize)
+	defer device.FreeAligned(page)
+	third := d.Size() / 3 &^ (format.PageSize - 1)
+	return d.ReadAt(page, third) == nil || d.ReadAt(page, 2*third) == nil
+}
+
 // Generation is the number of the list of disks. It rises when a disk joins or leaves.
 func (m *Membership) Generation() (n uint64) {
 	m.segs.Inspect(func() { n = m.supers.generation })

@@ -152,6 +152,45 @@ func TestStoreFails(t *testing.T) {
 	r.must(r.c.CheckEqual(r.ctx, "demo"), "volume check")
 }
 
+// TestReadsFail: the owner's disk still takes writes. While all reads of a host meet bad sectors, the node goes on.
+// When nothing can be read any more, it ends. The host gets every block all the time.
+func TestReadsFail(t *testing.T) {
+	checkedOnly(t)
+	t.Setenv("TWINSAN_FAULT", ".fault")
+	scenario(t)
+	r := up(t, lab.Options{DeviceSize: "2G", Volumes: []string{"demo:64M"}})
+	v := r.volume("demo")
+	node, url := v.Owner, r.c.URL(v.Other(), v.LUN)
+	r.demo("stop", node)
+	owner := r.serve(node)
+	r.must(r.c.WaitHealthy(r.ctx, time.Minute), "both nodes")
+	r.cli("volume", "move", "demo", "--to", node)
+	r.load("--rw", "write", "--once", "--bs", "1m", "--size", fmt.Sprint(64*mib), url)
+	// readFor reads blocks that are in no cache, and returns whether the owner has ended.
+	next := int64(0)
+	readFor := func(words string, limit time.Duration) bool {
+		r.must(os.WriteFile(r.c.Node(node).Devices[0]+".fault", []byte(words), 0o600), "fault")
+		for end := time.Now().Add(limit); time.Now().Before(end); next += 64 << 10 {
+			r.load("--rw", "read", "--once", "--bs", "4k", "--offset", fmt.Sprint(next), "--size", "4096", url)
+			select {
+			case <-owner.ended:
+				return true
+			case <-time.After(200 * time.Millisecond):
+			}
+		}
+		return false
+	}
+	if readFor("sectors", 6*time.Second) || r.volume("demo").Owner != node {
+		t.Fatal("the node has given up a disk with bad sectors")
+	}
+	if !readFor("read", 2*endMax) {
+		t.Fatal("the node goes on with a disk that reads nothing")
+	}
+	if code := r.awaitEnd(node, owner, endMax); code != lab.ExitFailed {
+		t.Errorf("the node ends with code %d", code)
+	}
+}
+
 // TestFailsAlone: a node without another one fails while it serves, starts and stops, one part of
 // it or two. It ends each time with a code that makes the service manager start it again, and works
 // when its disk does.
