@@ -122,14 +122,15 @@ func (c *cleaner) may() bool {
 	return c.core.Failure() == nil && !c.stopped() && !c.doubts.low.Load()
 }
 
-// unreadAgain is the delay before the cleaner tries segments again that a device could not read.
-const unreadAgain = time.Minute
+// The cleaner tries segments again that a device could not read: after unreadAgain, and after unreadShare times as long
+// as the failed reads took. It frees no space while it waits for them.
+const unreadAgain, unreadShare = time.Minute, 20
 
 // tryUnread allows the cleaning of segments that a device could not read a while ago: a cable may have been loose.
 func (c *cleaner) tryUnread() {
 	c.turn.Lock()
 	defer c.turn.Unlock()
-	if c.unread.IsZero() || time.Since(c.unread) < unreadAgain {
+	if c.unread.IsZero() || time.Now().Before(c.unread) {
 		return
 	}
 	c.unread = time.Time{}

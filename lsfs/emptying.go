@@ -1,6 +1,7 @@
 package lsfs
 
 import (
+	"cmp"
 	"errors"
 	"time"
 
@@ -37,8 +38,12 @@ func (c *mover) empty(n uint32, why purpose) {
 	_, done := c.core.checkpoints()
 	c.packing.grouping = c.packing.eager || c.packing.from.Load() <= done
 	c.flaws = flaws{}
+	began := time.Now()
 	err := c.read(n)
 	unread := err != nil
+	if unread {
+		c.unread = cmp.Or(c.unread, began.Add(unreadAgain)).Add(unreadShare * time.Since(began))
+	}
 	if err == nil && why == toPack && !c.worthPacking(n) {
 		c.segs.Change(func() { seg.Label(streamPacked) })
 		c.segs.LetGo(at)
@@ -70,9 +75,6 @@ func (c *mover) empty(n uint32, why purpose) {
 	}
 	if err != nil && !errors.Is(err, errNoRoom) && !failed {
 		c.news.Warn("segment cannot be cleaned", "segment", n, "err", err)
-	}
-	if unread && c.unread.IsZero() {
-		c.unread = time.Now()
 	}
 }
 

@@ -20,7 +20,7 @@ import (
 //
 // A read of either fails with a *CorruptError. Maps, snapshots, clones and digests treat lost blocks like all others.
 // No write refers to them (candidate): a write of the same content stores it anew. An intact copy replaces a lost
-// block: each read looks for one, so does each scrub, and blockScrub.retry once a minute.
+// block: each read looks for one, so does each scrub, and blockScrub.retry in between.
 
 // lostNow lists the noted blocks that are still lost, as runs sorted by volume and block. It does no I/O: a block whose
 // metadata is not in RAM counts as still lost.

@@ -37,7 +37,7 @@ type mover struct {
 	ahead  lookahead               // identities of the segment's blocks
 	found  format.Entry            // scratch
 	flaws  flaws                   // of the segment
-	unread time.Time               // when the first of the unread segments failed; zero: there are none
+	unread time.Time               // when the unread segments are tried again; zero: there are none
 
 	squeeze bool // the segment's blocks are recompressed
 	packing recompressor

@@ -85,34 +85,32 @@ func (r *parity) prove(off uint32, pages int) (bool, error) {
 }
 
 // rebuildPage rebuilds the damaged page at an offset into buf. It returns false if it cannot, or if the result has
-// another checksum than sum.
+// another checksum than sum. It reads backwards to the header of the page's commit, and so meets one bad sector at
+// most: a device may take seconds to refuse each, and operations may be waiting.
 func (r *parity) rebuildPage(buf []byte, offset, sum uint32) bool {
+	clear(buf[:format.PageSize])
 	var c format.Commit
-	for at := uint32(0); at < offset; {
-		head, err := r.read(at)
-		if err != nil || format.ParseCommit(head, &c, r.pool, r.segment, at, r.segs.Bytes) != nil {
-			at += format.PageSize // no header: it is damaged, or this is payload of a damaged commit
-			continue
+	at := offset
+	for found := false; !found; {
+		if at < format.PageSize {
+			return false
 		}
-		if at+c.Total <= offset {
-			at += c.Total
-			continue
+		at -= format.PageSize
+		p, err := r.read(at)
+		if err != nil {
+			return false
 		}
-		// This commit contains the page. XOR all its other pages.
-		clear(buf[:format.PageSize])
-		for off := at; off < at+c.Total; off += format.PageSize {
-			if off == offset {
-				continue
-			}
-			p, err := r.read(off)
-			if err != nil {
-				return false
-			}
-			xorPage(buf, p)
-		}
-		return format.Checksum(buf[:format.PageSize]) == sum
+		xorPage(buf, p)
+		found = format.ParseCommit(p, &c, r.pool, r.segment, at, r.segs.Bytes) == nil
 	}
-	return false
+	for off := offset + format.PageSize; off < at+c.Total; off += format.PageSize {
+		p, err := r.read(off)
+		if err != nil {
+			return false
+		}
+		xorPage(buf, p)
+	}
+	return format.Checksum(buf[:format.PageSize]) == sum
 }
 
 // rebuildHeader rebuilds the first page of a checkpoint's commit, whose header does not parse. The damaged header had

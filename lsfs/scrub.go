@@ -53,6 +53,7 @@ func (k *scrubber) init(c *Config, failure func() error, live func() int64) {
 	k.cond.L = &k.mu
 	k.wake, k.failure, k.live = make(chan struct{}, 1), failure, live
 	k.interval, k.state, k.now = c.ScrubInterval, c.ScrubFrom, c.Now
+	k.retryAt = time.Now().Add(retryEvery)
 }
 
 func (k *scrubber) start(fullSpeed bool) {
@@ -132,9 +133,7 @@ func (k *scrubber) due() time.Time {
 
 // loop runs passes when they are due or asked for, until stop is closed.
 func (k *scrubber) loop(stop <-chan struct{}) {
-	tick := time.NewTicker(retryEvery)
-	defer tick.Stop()
-	for ticked := false; ; {
+	for {
 		k.mu.Lock()
 		// No pass begins by itself in the first minute: it belongs to the start of the store.
 		begin := !k.ended && (k.asked || !k.state.Stopped && k.interval > 0 && !k.begun.IsZero() &&
@@ -160,15 +159,13 @@ func (k *scrubber) loop(stop <-chan struct{}) {
 			if err != nil && !errors.Is(err, context.Canceled) && k.failure() == nil {
 				k.news.Warn("scrub stopped", "err", err)
 			}
-		} else if ticked {
-			k.retry(ctx)
+		} else {
+			k.retryIfDue(ctx)
 		}
 		k.cancel()
-		ticked = false
 		select {
 		case <-k.wake:
-		case <-tick.C:
-			ticked = true
+		case <-time.After(retryEvery):
 		case <-stop:
 			return
 		}
@@ -186,7 +183,6 @@ func (k *scrubber) run(ctx context.Context) error {
 		k.begunAt = 0
 		k.doubts.high.Store(false)
 	}
-	k.retryAt = time.Now().Add(retryEvery)
 	from, next := k.state.Phase, k.state.Next
 	k.mu.Unlock()
 	for _, p := range scrubOrder {

@@ -15,7 +15,7 @@ type scrubPass struct {
 	live     func() int64  // bytes that a pass reads
 	doubts   *doubts
 	retry    func(context.Context) // looks for copies of lost blocks
-	retryAt  time.Time             // when a running pass does that next
+	retryAt  time.Time             // when that is due next
 
 	mu     sync.Mutex
 	state  ScrubState
@@ -84,6 +84,15 @@ const (
 	retryEvery = time.Minute
 )
 
+// retryIfDue calls retry, for one part in scrubShare of the time at most: a device may take seconds to refuse each lost
+// block, and serves nobody meanwhile.
+func (k *scrubPass) retryIfDue(ctx context.Context) {
+	if began := time.Now(); !began.Before(k.retryAt) {
+		k.retry(ctx)
+		k.retryAt = began.Add(max(retryEvery, scrubShare*time.Since(began)))
+	}
+}
+
 // throttle is called after n bytes were read in the time took. It waits as long as the speed of the pass requires. From
 // time to time it calls retry, so the caller has no lock.
 func (k *scrubPass) throttle(ctx context.Context, n int, took time.Duration) error {
@@ -91,10 +100,7 @@ func (k *scrubPass) throttle(ctx context.Context, n int, took time.Duration) err
 	if err := k.failure(); err != nil {
 		return err
 	}
-	if began := time.Now(); began.After(k.retryAt) {
-		k.retry(ctx) // a device may take seconds for each block
-		k.retryAt = time.Now().Add(max(retryEvery, time.Since(began)))
-	}
+	k.retryIfDue(ctx)
 	k.mu.Lock()
 	full, urgent := k.full, k.doubts.low.Load() && !k.state.Phase.after(ScrubReferences)
 	k.mu.Unlock()

@@ -23,7 +23,7 @@ func bareScrubber() *scrubber {
 	return k
 }
 
-// TestScrubPhases: a pass goes through its phases in order, goes on where it was stopped, and names what it found.
+// TestScrubPhases: a pass goes through its phases in order, goes on where it was stopped, and reports its findings.
 func TestScrubPhases(t *testing.T) {
 	var met []ScrubPhase
 	fail := ScrubBlocks

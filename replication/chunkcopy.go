@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -18,7 +19,8 @@ import (
 //
 //	survey   what the replica lacks, by fingerprint, and its contents: no range is held
 //	[lock]   writes in flight have committed, new ones wait
-//	send     if the chunk is still what was surveyed; else it is surveyed again first
+//	send     if the chunk is still what was surveyed; else it is surveyed again first, and only
+//	         the changed blocks are read
 //	[unlock]
 //
 // So initiators wait for one round trip and one commit of the replica, but not for reading. Buffers are
@@ -44,6 +46,7 @@ type chunkJob struct {
 	start, end vol.BlockNo
 	room       *chunkRoom
 	sc         wire.SyncChunk
+	kept       map[uint32]dedup.Block // contents that an earlier survey has read, by index; nil: there was none
 }
 
 // copyChunk makes one chunk of the replica's copy equal to ours (Y4).
@@ -95,6 +98,7 @@ func (s *resync) carry(j *chunkJob, locked bool) error {
 			return err
 		}
 		if !slices.Equal(now, j.sc.Fingerprints) || !j.current() {
+			j.keep()
 			if err := j.survey(now); err != nil {
 				return err
 			}
@@ -137,7 +141,13 @@ func (j *chunkJob) read() error {
 			return fmt.Errorf("%w: index %d", wire.ErrFrame, i)
 		}
 	}
-	if err := j.s.readIntact(j.source, j.start, index, blocks, r.buf); err != nil {
+	var err error
+	if j.kept == nil {
+		err = j.s.readIntact(j.source, j.start, index, blocks, r.buf)
+	} else {
+		err = j.readChanged(index, blocks)
+	}
+	if err != nil {
 		return err
 	}
 	r.pack(blocks)
@@ -145,7 +155,38 @@ func (j *chunkJob) read() error {
 	return nil
 }
 
-// pack closes the gaps between the blocks in buf: each one moves towards the beginning or stays.
+// keep copies the contents that were read out of the buffer. Reading them again with the range locked could take longer
+// than the lock may be held, and so end each attempt: a disk takes seconds to refuse a read of a bad sector.
+func (j *chunkJob) keep() {
+	j.kept = make(map[uint32]dedup.Block, len(j.sc.Index))
+	for k, i := range j.sc.Index {
+		b := j.sc.Blocks[k]
+		b.Data = bytes.Clone(b.Data)
+		j.kept[i] = b
+	}
+}
+
+// readChanged fills dst with the contents that index names. It reads only those that are not kept.
+func (j *chunkJob) readChanged(index []uint32, dst []dedup.Block) error {
+	changed := slices.DeleteFunc(slices.Clone(index), func(i uint32) bool {
+		b, ok := j.kept[i]
+		return ok && b.Fingerprint == j.sc.Fingerprints[i]
+	})
+	read := make([]dedup.Block, len(changed))
+	if err := j.s.readIntact(j.source, j.start, changed, read, make([]byte, len(changed)*blockSize)); err != nil {
+		return err
+	}
+	for k, i := range changed {
+		j.kept[i] = read[k]
+	}
+	for k, i := range index {
+		dst[k] = j.kept[i]
+	}
+	return nil
+}
+
+// pack puts the data of blocks into buf, without gaps. Data that is in buf already moves towards its beginning or
+// stays.
 func (r *chunkRoom) pack(blocks []dedup.Block) {
 	r.fill = 0
 	for k := range blocks {
@@ -162,6 +203,7 @@ func (r *chunkRoom) pack(blocks []dedup.Block) {
 func (j *chunkJob) send() error {
 	rep, err := j.apply()
 	if errors.Is(err, link.ErrAgain) {
+		j.keep()
 		j.sc.Index = j.sc.Index[:0]
 		for i := range j.sc.Fingerprints {
 			if j.sc.Fingerprints[i] != (dedup.Fingerprint{}) {

@@ -2,9 +2,13 @@ package replication
 
 import (
 	"bytes"
+	"errors"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
 )
 
@@ -56,4 +60,50 @@ func TestReadOfBadStretch(t *testing.T) {
 	if err := start(1).store.Volume(1).Read(t.Context(), 0, got); err != nil || !bytes.Equal(got, want) {
 		t.Errorf("the owner's copy: %v", err)
 	}
+}
+
+// TestResyncOverSlowBadSectors: the only copy has bad sectors, and its disk takes longer to refuse a read of them than
+// a resync may lock a range. A host keeps writing to the same chunk. The second copy comes in sync, and the host never
+// waits for the disk.
+func TestResyncOverSlowBadSectors(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size, first, bad, written, refusal = 2 << 20, 300, 5, 500, 7 * time.Second
+		b := newBench(t)
+		b.inVirtualTime()
+		disks, start, _ := b.onDisks(2)
+		a := start(1)
+		a.CarryLost()
+		b.create(size, 1)
+		eventually(t, "the owner serves", func() bool { return a.Volume(1) != nil && a.Volume(1).Serving() })
+		want := pattern(1, size)
+		a.write(t, 0, want)
+		for no := first; no < first+bad; no++ {
+			at := placeOn(t, disks[1], want[no*blockSize:][:blockSize])
+			disks[1].FailRange(devicetest.Read, at, at+blockSize, nil)
+		}
+		disks[1].Observe(func(op devicetest.Op) {
+			if op.Err != nil {
+				time.Sleep(refusal)
+			}
+		})
+		c := start(2)
+		defer b.stopAll()
+		for i, r := uint64(2), b.record(); !r.Has(2); i, r = i+1, b.record() {
+			began := time.Now()
+			copy(want[written*blockSize:], pattern(i, blockSize))
+			a.write(t, written*blockSize, want[written*blockSize:][:blockSize])
+			if took := time.Since(began); took > time.Second || i > 600 {
+				t.Fatalf("write %d took %v, and the resync is not done", i, took)
+			}
+			time.Sleep(time.Second)
+		}
+		got := make([]byte, blockSize)
+		for no := range uint64(size / blockSize) {
+			err := c.store.Volume(1).Read(t.Context(), no*blockSize, got)
+			if lost := first <= no && no < first+bad; lost != errors.As(err, new(*lsfs.CorruptError)) ||
+				!lost && !bytes.Equal(got, want[no*blockSize:][:blockSize]) {
+				t.Fatalf("block %d of the second copy: %v", no, err)
+			}
+		}
+	})
 }

@@ -55,6 +55,13 @@ func TestResyncRate(t *testing.T) {
 	}
 }
 
+// inVirtualTime gives the nodes the usual timing, and links and a clock that work in a synctest bubble.
+func (b *bench) inVirtualTime() {
+	b.timing, b.memory = Timing{}, map[NodeID]*memoryListener{}
+	began := time.Now()
+	b.clock = func() Instant { return Instant(time.Since(began)) + 1e15 }
+}
+
 func (c *resyncCase) rate(t *testing.T, dir string) {
 	volume := 256 << 20
 	line := &lab.Line{}
@@ -74,9 +81,7 @@ func (c *resyncCase) rate(t *testing.T, dir string) {
 		}
 	}
 	b := newBench(t)
-	b.timing, b.memory = Timing{}, map[NodeID]*memoryListener{}
-	began := time.Now()
-	b.clock = func() Instant { return Instant(time.Since(began)) + 1e15 }
+	b.inVirtualTime()
 	b.wire = func(from NodeID, conn net.Conn) net.Conn {
 		if from == 1 {
 			conn = line.Put(conn)
