@@ -14,9 +14,9 @@ import (
 	"github.com/twinsan/twinsan/server/cluster"
 )
 
-// While this node has the last good copy of a volume, because another copy is being filled or away, the login manager
-// (systemd-logind) refuses "reboot" and "poweroff" of this machine and shows the reason. Versions before 257 let root
-// pass. An administrator can insist: there with -i, or by "twinsan node maintenance NODE enter --force".
+// While this node has the last good copy of a volume, because another copy is being filled, away or lacks blocks, the
+// login manager (systemd-logind) refuses "reboot" and "poweroff" of this machine and shows the reason. Versions before
+// 257 let root pass. An administrator can insist: there with -i, or by "twinsan node maintenance NODE enter --force".
 
 // shutdownLock keeps the machine from being shut down while there is a reason.
 type shutdownLock struct {
@@ -74,8 +74,8 @@ func lastCopies(state *cluster.State, self replication.NodeID) string {
 		})
 	}
 	var names []string
-	for _, v := range state.Volumes {
-		if r := &v.Record; !r.Deleted && len(r.Replicas) > 1 && len(r.InSync) == 1 && r.InSync[0] == self && !meant(v) {
+	for _, v := range state.LastGoodCopies(self) {
+		if len(v.Record.Replicas) > 1 && !meant(v) {
 			names = append(names, v.Name)
 		}
 	}

@@ -159,3 +159,33 @@ func TestLastCopies(t *testing.T) {
 		t.Error("the machine may be shut down with the last good copy")
 	}
 }
+
+// A copy that is in sync does not count while its node fetches the blocks of a lost device.
+func TestLastCopiesBesideLostDevice(t *testing.T) {
+	started := time.Date(2026, 12, 1, 12, 0, 0, 0, time.UTC)
+	of := func(node replication.NodeID, code string, after time.Duration) cluster.Event {
+		return cluster.Event{Node: node, Code: code, Time: started.Add(after)}
+	}
+	lost, repaired := of(2, "device-lost", 1), of(2, "device-repaired", 2)
+	for name, x := range map[string]struct {
+		events []cluster.Event
+		last   bool
+	}{
+		"lost":                {[]cluster.Event{lost}, true},
+		"repaired":            {[]cluster.Event{lost, repaired}, false},
+		"one of two repaired": {[]cluster.Event{lost, lost, repaired}, true},
+		"back at a start":     {[]cluster.Event{of(2, "device-lost", -1)}, false},
+		"lost here":           {[]cluster.Event{of(1, "device-lost", 1)}, false},
+	} {
+		state := &cluster.State{Nodes: []*cluster.Node{{ID: 1}, {ID: 2, Started: started}}, Events: x.events,
+			Volumes: []*cluster.Volume{{Name: "data", Record: replication.Record{InSync: []replication.NodeID{1, 2},
+				Replicas: []replication.Replica{{Node: 1}, {Node: 2}}}}}}
+		if got := lastCopies(state, 1); (got != "") != x.last {
+			t.Errorf("%s: %q", name, got)
+		}
+		state.Volumes[0].Record.InSync = []replication.NodeID{2}
+		if got := lastCopies(state, 1); (got != "") != x.last {
+			t.Errorf("%s, and the copy here is stale: %q", name, got)
+		}
+	}
+}

@@ -23,8 +23,8 @@ func OnlyCopies(c *config.Config) (names []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, v := range state.Volumes {
-		if r := &v.Record; !r.Deleted && r.Epoch > 1 && len(r.InSync) == 1 && r.InSync[0] == self {
+	for _, v := range state.LastGoodCopies(self) {
+		if v.Record.Epoch > 1 {
 			names = append(names, v.Name)
 		}
 	}
