@@ -1,8 +1,6 @@
 package lsfs
 
 import (
-	"fmt"
-
 	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/lsfs/format"
 )
@@ -50,7 +48,6 @@ func (d *drainer) from(m *disks.Disk, lost bool) bool {
 			return false // the cleaner makes room first, and comes back
 		}
 		d.mover.empty(left.victim, toClean)
-		d.disks.Stuck(m, "")
 		return true
 	case left.log:
 		return d.core.turnTheLog() == nil && d.core.checkpoint() == nil
@@ -68,11 +65,10 @@ func (d *drainer) from(m *disks.Disk, lost bool) bool {
 		}
 		return d.segs.Idle() != before
 	case left.bad > 0:
-		d.disks.Stuck(m, fmt.Sprintf(
-			"%d segments hold blocks that cannot be read intact: they are repaired from the "+
-				"other node when a scrub or a read finds them, and the drain goes on", left.bad))
+		d.mover.badFound.raise() // they may have had their one attempt before the drain began
 		return false
 	}
+	d.disks.Stuck(m, "")
 	return d.disks.Emptied(m)
 }
 

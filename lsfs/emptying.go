@@ -68,6 +68,7 @@ func (c *mover) empty(n uint32, why purpose) {
 		seg.Clean(cuts + 1)
 		if left || err != nil && !errors.Is(err, errNoRoom) {
 			seg.GiveUp(unread)
+			c.badFound.raise()
 		}
 	})
 	if left {

@@ -42,8 +42,9 @@ type mover struct {
 	squeeze bool // the segment's blocks are recompressed
 	packing recompressor
 
-	moved   func(kind uint8, bytes int) // called after each write of blocks to a stream
-	emptied func()                      // called after each segment
+	moved    func(kind uint8, bytes int) // called after each write of blocks to a stream
+	emptied  func()                      // called after each segment
+	badFound signal                      // raised when live data cannot be moved
 }
 
 // moverStore is what emptying a segment needs of the store.

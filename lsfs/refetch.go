@@ -1,33 +1,40 @@
 package lsfs
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"slices"
+	"fmt"
 	"time"
 
 	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/lsfs/format"
 )
 
-// refetcher fetches the blocks of devices that were given up from other replicas. It reads only metadata here: the
-// identities say which blocks are missing, the maps where they are. It leaves operations half of the time. It reports
-// no block as lost: it tries again until the devices are empty.
+// refetcher fetches blocks that the cleaner cannot move from other replicas: those of devices that were given up, and
+// those that stay behind in damaged segments. It reads only metadata here: the identities say which blocks these are,
+// the maps where they are. It leaves operations half of the time, and reports no block as lost. A device that is to be
+// emptied gets attempts until it is. Any other segment gets one, and is then left to the scrub.
 type refetcher struct {
 	repairer
-	store refetchStore
-	segs  *disks.Segments
-	news  news
-	life  context.Context
-	end   context.CancelFunc // of life
+	store   refetchStore
+	members *disks.Membership
+	segs    *disks.Segments
+	news    news
+	found   signal // there may be more bad segments
+	life    context.Context
+	end     context.CancelFunc // of life
 
-	fetched int64 // blocks of this attempt
+	tried   map[uint32]bool // bad segments that have had an attempt
+	fetched int64           // blocks of this attempt
 }
 
-// refetchStore is what finding the blocks of a device needs of the store.
+// refetchStore is what emptying bad segments needs of the store.
 type refetchStore interface {
 	entriesEnd() uint64
 	peekEntries(low, end uint64, use func(first uint64, page []byte)) error
+	rewriteMetadata(in func(segment uint32) bool) error
+	checkpoint() error
 	health
 }
 
@@ -38,10 +45,21 @@ const (
 	refetchIdle              = 9
 )
 
-// loop makes attempts until no block is missing, or end is called. Devices are given up only while a store opens.
+// loop empties bad segments until end is called.
 func (k *refetcher) loop() {
-	ctx := k.life
-	for pause, least := refetchSoon, refetchSoon; k.missing(); {
+	for {
+		k.attempts(k.life)
+		select {
+		case <-k.found:
+		case <-k.life.Done():
+			return
+		}
+	}
+}
+
+// attempts makes attempts while any segment is due for one.
+func (k *refetcher) attempts(ctx context.Context) {
+	for pause, least := refetchSoon, refetchSoon; len(k.due()) > 0; {
 		select {
 		case <-time.After(pause):
 		case <-ctx.Done():
@@ -49,49 +67,90 @@ func (k *refetcher) loop() {
 		}
 		began := time.Now()
 		k.fetched = 0
-		err := k.all(ctx)
+		err := k.empty(ctx, k.due())
 		if ctx.Err() != nil || k.store.Failure() != nil {
 			return
 		}
 		if err != nil {
-			k.news.Warn("fetching the blocks of a device that was given up pauses", "err", err)
+			k.news.Warn("fetching unreadable blocks from other nodes pauses", "err", err)
 		}
 		if k.fetched > 0 {
-			k.news.Info("blocks of a device that was given up were fetched", "blocks", k.fetched, "took",
-				time.Since(began).Round(time.Millisecond))
+			k.news.event(Event{Code: "block-repaired", Text: fmt.Sprintf(
+				"%d blocks that could not be read were replaced by intact copies, in %v", k.fetched,
+				time.Since(began).Round(time.Millisecond))})
 			pause, least = refetchSoon, refetchSoon
 			continue
 		}
+		k.tellStuck()
 		least = min(2*least, refetchLate)
 		pause = max(least, refetchIdle*time.Since(began))
 	}
 }
 
-// missing says whether a device that was given up has blocks.
-func (k *refetcher) missing() bool { return slices.ContainsFunc(k.lostDisks(), k.hasBlocks) }
-
-func (k *refetcher) hasBlocks(d *disks.Disk) bool { return k.segs.LiveOf(d) > 0 }
-
-func (k *refetcher) lostDisks() (list []*disks.Disk) {
-	k.segs.Inspect(func() {
-		list = slices.DeleteFunc(slices.Clone(k.segs.Disks()), func(d *disks.Disk) bool { return !d.Lost() })
-	})
+// due lists the bad segments that are in use and get another attempt.
+func (k *refetcher) due() (list []uint32) {
+	tried := map[uint32]bool{}
+	for n, seg := range k.segs.Scan() {
+		switch {
+		case !seg.Bad() || seg.Used() == 0:
+		case k.tried[n] && !k.segs.DiskOf(n).Leaving():
+			tried[n] = true
+		default:
+			list = append(list, n)
+		}
+	}
+	k.tried = tried
 	return list
 }
 
-// all attempts each missing block once.
-func (k *refetcher) all(ctx context.Context) error {
-	lost := k.lostDisks()
-	isLost := func(a format.Addr) bool { return a != 0 && slices.Contains(lost, k.segs.DiskOf(a.Segment())) }
+// tellStuck reports the drains that wait for blocks of which there is no copy.
+func (k *refetcher) tellStuck() {
+	left := map[*disks.Disk]int{}
+	due := k.due()
+	k.segs.Inspect(func() {
+		for _, n := range due {
+			if d := k.segs.DiskOf(n); d != nil && d.Leaving() && !d.Lost() {
+				left[d]++
+			}
+		}
+	})
+	for d, n := range left {
+		k.members.Stuck(d, fmt.Sprintf("%d segments hold blocks that cannot be read, and no node in reach has them. "+
+			"Start the other nodes, or have the lost blocks listed: twinsan scrub start --full-speed", n))
+	}
+}
+
+// empty attempts each block of some segments once, and moves their metadata.
+func (k *refetcher) empty(ctx context.Context, segments []uint32) error {
+	chosen, metadata := make([]bool, k.segs.Count()), false
+	k.segs.Inspect(func() {
+		for _, n := range segments {
+			if d := k.segs.DiskOf(n); d != nil && !d.Lost() {
+				k.tried[n] = true
+			}
+			chosen[n], metadata = true, metadata || k.segs.At(n).Pages() > 0
+		}
+	})
+	in := func(segment uint32) bool { return int(segment) < len(chosen) && chosen[segment] }
+	if metadata {
+		if err := cmp.Or(k.store.rewriteMetadata(in), k.store.checkpoint()); err != nil {
+			return err
+		}
+	}
+	return k.blocks(ctx, func(a format.Addr) bool { return a != 0 && in(a.Segment()) })
+}
+
+// blocks attempts each block at a chosen address once.
+func (k *refetcher) blocks(ctx context.Context, chosen func(format.Addr) bool) error {
 	job := placeRepairs{blocks: identitySet{}, throttle: k.rest, done: k.count,
-		damaged: func(l *suspect) bool { return isLost(l.e.Addr) }}
+		damaged: func(l *suspect) bool { return chosen(l.e.Addr) }}
 	const group = fillPages * format.EntriesPerPage
 	for low, end := uint64(0), k.store.entriesEnd(); low < end; low += group {
 		began := time.Now()
 		// The blocks of identities that cannot be read are left to the scrub.
 		_ = k.store.peekEntries(low, min(end, low+group), func(first uint64, page []byte) {
 			for i := range format.EntriesPerPage {
-				if isLost(format.EntryAddr(format.EntryAt(page, i))) {
+				if chosen(format.EntryAddr(format.EntryAt(page, i))) {
 					job.blocks.add(BID(first) + BID(i))
 				}
 			}

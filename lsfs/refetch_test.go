@@ -2,13 +2,16 @@ package lsfs
 
 import (
 	"context"
+	"errors"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/twinsan/twinsan/dedup"
+	"github.com/twinsan/twinsan/lsfs/device/devicetest"
 	"github.com/twinsan/twinsan/lsfs/disks"
+	"github.com/twinsan/twinsan/lsfs/format"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -99,5 +102,86 @@ func TestRefetch(t *testing.T) {
 			t.Errorf("%d events: %q", len(events), events[:5])
 		}
 		l.mustBeWhole(t)
+	})
+}
+
+// drainToNew adds a disk, and begins to drain the first one.
+func (r *rig) drainToNew(t *testing.T, s *Store) {
+	t.Helper()
+	if _, err := s.AddDevice(t.Context(), r.addDisk(2, 24<<20), disks.NewDisk{}); err != nil {
+		t.Fatal(err)
+	}
+	if err := s.DrainDevice(t.Context(), deviceAt(t, s, "disk0").ID, false); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestRefetchForDrain: a disk with a bad sector, a bad stretch and a segment of metadata that the cleaner cannot read
+// is drained. The drain says that it waits while the other node is away, and ends by itself when that is back.
+func TestRefetchForDrain(t *testing.T) {
+	oneClient(t)
+	synctest.Test(t, func(t *testing.T) {
+		const blocks = 1000
+		r := newRig(t, 1, 24<<20)
+		r.cfg.ScrubInterval = -1
+		s := r.start()
+		defer mustClose(t, s)
+		v, _ := poured(t, s, blocks)
+		if err := errors.Join(s.checkpoint(), s.checkpoint()); err != nil {
+			t.Fatal(err)
+		}
+		refuse := func(from format.Addr, pages int64) {
+			_, off := s.segs.Locate(from &^ (format.PageSize - 1))
+			r.disks["disk0"].FailRange(devicetest.Read, off, off+pages*format.PageSize, nil)
+		}
+		refuse(addrOf(t, s, 100), 1)
+		refuse(format.MakeAddr(addrOf(t, s, 500).Segment(), 0), unreadableMost+1)
+		s.mu.RLock()
+		metadata := s.pg.Entry(v.mapTree.Top).Addr.Segment()
+		s.mu.RUnlock()
+		refuse(format.MakeAddr(metadata, 0), int64(s.segs.Bytes/format.PageSize))
+		r.drainToNew(t, s)
+		time.Sleep(time.Hour)
+		if d := deviceAt(t, s, "disk0"); d.State != disks.Draining || d.Stuck == "" {
+			t.Errorf("without the other node: %+v", d)
+		}
+		s.setBlockDonor(byPlaceOnly(func(_ vol.ID, no uint64) []byte { return noise(no) }))
+		time.Sleep(3 * refetchLate)
+		if d := deviceAt(t, s, "disk0"); d.State != disks.Drained || d.Stuck != "" {
+			t.Errorf("with the other node: %+v", d)
+		}
+		mustHold(t, v, 0, blocks, noise)
+		mustCheck(t, s)
+	})
+}
+
+// TestRefetchForCleaner: the cleaner meets two damaged blocks. One is repaired at once. No node has the other, which is
+// asked for once, and again when its disk is to be drained.
+func TestRefetchForCleaner(t *testing.T) {
+	oneClient(t)
+	synctest.Test(t, func(t *testing.T) {
+		r, s := newSpoilt(t, nil, theBlock)
+		defer mustClose(t, s)
+		var asked atomic.Int32
+		s.setBlockDonor(func(ctx context.Context, fp dedup.Fingerprint, places []Place) (dedup.Block, error) {
+			if asked.Add(1); places[0].Start == 500 {
+				return dedup.Block{}, ErrNotFound
+			}
+			return noiseByPlace(ctx, fp, places)
+		})
+		for _, no := range []vol.BlockNo{500, 100} {
+			s.rooms().cleaner.empty(addrOf(t, s, no).Segment(), toClean)
+			time.Sleep(10 * refetchLate)
+		}
+		if n := asked.Load(); n != 2 || s.Stats().Repairs != 1 {
+			t.Errorf("%d blocks were asked for, %d repaired", n, s.Stats().Repairs)
+		}
+		s.setBlockDonor(noiseByPlace)
+		r.drainToNew(t, s)
+		time.Sleep(refetchLate)
+		if d := deviceAt(t, s, "disk0"); d.State != disks.Drained {
+			t.Errorf("%+v", d)
+		}
+		mustRead(t, s.Volume(1), rotRoom, noiseAt)
 	})
 }

@@ -39,7 +39,8 @@ func (r *rooms) furnish(s *Store, c *Config) {
 	r.furnishScrub(s, c)
 	r.furnishCleaner(s, c)
 	r.furnishMerger(s, c)
-	r.refetcher = refetcher{repairer: r.repairer(s), store: core{s}, segs: s.segs, news: s.news}
+	r.refetcher = refetcher{repairer: r.repairer(s), store: core{s}, members: s.members, segs: s.segs, news: s.news,
+		found: r.cleaner.badFound}
 	r.refetcher.life, r.refetcher.end = context.WithCancel(context.Background())
 	r.explaining = make(chan struct{}, 1)
 }
@@ -85,7 +86,8 @@ func (r *rooms) furnishScrub(s *Store, c *Config) {
 
 func (r *rooms) furnishCleaner(s *Store, c *Config) {
 	inside, k := core{s}, &r.cleaner
-	k.mover = mover{core: inside, segs: s.segs, news: s.news, pool: s.id, tasks: c.portions.moves}
+	k.mover = mover{core: inside, segs: s.segs, news: s.news, pool: s.id, tasks: c.portions.moves,
+		badFound: make(signal, 1)}
 	k.packing.from, k.packing.put, k.packing.news = &s.ckpt.groups, k.put, s.news
 	k.moved = func(kind uint8, bytes int) {
 		s.stats.cleaner.bytes.Add(int64(bytes))

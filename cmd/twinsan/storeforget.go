@@ -24,7 +24,7 @@ func (a storeCommands) forget() *cobra.Command {
 		Use: "forget DEVICE", Short: "Give up a failed disk, so that this node starts without it",
 		Long: `Give up a failed disk, so that this node starts without it. DEVICE is the UUID that the
 failed start names. This works for disks of class capacity, which hold cold data only:
-their blocks are repaired from the other node as they are read or scrubbed. If the disk
+the node fetches their blocks from the other node by itself when it runs. If the disk
 held metadata, the command says so, and the node needs a new pool: twinsan store salvage.`,
 		Args: arguments("DEVICE"),
 		RunE: func(c *cobra.Command, args []string) error {
