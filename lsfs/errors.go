@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/twinsan/twinsan/dedup"
+	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/lsfs/format"
 	"github.com/twinsan/twinsan/vol"
@@ -69,6 +70,9 @@ func (e *CorruptError) Error() string {
 }
 
 func (e *CorruptError) Unwrap() error { return e.Err }
+
+// Refused reports whether the device has failed the read, instead of returning wrong bytes.
+func (e *CorruptError) Refused() bool { return errors.As(e.Err, new(*device.Error)) }
 
 // corruptAt describes damaged bytes on a device. The caller reports the error.
 func corruptAt(t *disks.Segments, what string, addr format.Addr, expected, found uint32, err error) *CorruptError {

@@ -8,10 +8,10 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// RepairRange is for a range in which a read has met several damaged blocks. It replaces each block of the range that
-// is not in the cache by a copy from donor, and returns how many it has replaced. It does not read the blocks to tell
-// the damaged ones: a device may take seconds to refuse each, and serves nobody meanwhile. Copies for which there is no
-// room go into the cache. Blocks without a copy stay as they are.
+// RepairRange is for a range that was just read, and may have many damaged blocks. It replaces each block of the range
+// that is not in the cache by a copy from donor, and returns how many it has replaced. It does not read the blocks to
+// tell the damaged ones: a device may take seconds to refuse each, and serves nobody meanwhile. Copies for which there
+// is no room go into the cache. Blocks without a copy stay as they are.
 func (v *Volume) RepairRange(ctx context.Context, start, end vol.BlockNo, donor Donor) (replaced int, err error) {
 	s := v.s
 	var unread placeList

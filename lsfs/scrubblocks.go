@@ -72,13 +72,14 @@ func (k *blockScrub) blocks(ctx context.Context) error {
 			return err
 		}
 		k.pass.note(func(r *ScrubResult) { r.Blocks += uint64(len(k.list)) })
-		if err := k.pass.throttle(ctx, n, time.Since(start)); err != nil {
-			return err
-		}
-		if k.repairs.due() {
+		took := time.Since(start)
+		if k.repairs.due() { // before the rest, which takes hours after many refused reads
 			if err := k.repairs.settle(ctx); err != nil {
 				return err
 			}
+		}
+		if err := k.pass.throttle(ctx, n, took); err != nil {
+			return err
 		}
 		end := k.core.entriesEnd()
 		k.pass.pin(len(k.repairs.waiting) > 0)

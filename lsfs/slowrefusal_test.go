@@ -113,3 +113,23 @@ func TestPageInBadStretch(t *testing.T) {
 		}
 	})
 }
+
+// TestScrubRepairsBeforeItRests: refused reads make a scrub rest for long. The blocks are repaired before.
+func TestScrubRepairsBeforeItRests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const blocks = 10
+		r := newRig(t, 1, 16<<20)
+		r.cfg.ScrubInterval = -1
+		s := r.start()
+		defer mustClose(t, s)
+		mustCreate(t, s, 1, blocks)
+		fillNoise(newClient(t, s), new(vol.Seq), blocks, 1)
+		r.refuseSlowly(s, addrOf(t, s, 0), blocks)
+		s.setBlockDonor(noiseByPlace)
+		s.StartScrub(false)
+		time.Sleep(2 * blocks * refusal)
+		if n := s.Stats().Repairs; n != blocks {
+			t.Errorf("%d blocks are repaired", n)
+		}
+	})
+}

@@ -36,8 +36,9 @@ func (m *mender) fetch(off uint64, dst []byte) error {
 			m.log.Error("metadata cannot be read", "err", err)
 			return m.read(off, dst)
 		}
-		// A second damaged block is a sign of many. The blocks before next were repaired together already.
-		if attempt > 0 && next <= bad.Block {
+		// A refused read or a second damaged block may be one of many. The blocks before next were repaired together
+		// already.
+		if (attempt > 0 || bad.Refused() && next+1 < end) && next <= bad.Block {
 			start := bad.Block - min(bad.Block-next, wire.ChunkBlocks-1)
 			next = min(end, bad.Block+wire.ChunkBlocks)
 			m.repairRange(c, start, next)
@@ -90,8 +91,8 @@ func (m *mender) repairRange(c Copy, start, end vol.BlockNo) {
 	if err != nil {
 		m.log.Warn("damaged blocks cannot be repaired together", "block", start, "err", err)
 	} else if n > 0 {
-		m.tell(levelWarn, "block-repaired", "a read met several damaged blocks between %d and %d; %d blocks there "+
-			"were replaced by the intact copies of other nodes", start, end-1, n)
+		m.tell(levelWarn, "block-repaired", "a read met damage between blocks %d and %d; %d blocks there were "+
+			"replaced by the intact copies of other nodes", start, end-1, n)
 	}
 }
 
