@@ -93,10 +93,6 @@ func CheckPool(ctx context.Context, c Config) (*Report, error) {
 	return s.check(ctx, true)
 }
 
-// checkWindow is the number of identities whose references are counted in one
-// walk of the maps: 64 MiB of counters.
-const checkWindow = 16 << 20
-
 func (s *Store) check(ctx context.Context, blocks bool) (r *Report, err error) {
 	err = core{s}.atRest(func(st *resting) error {
 		k := newChecker(core{s}, st)
@@ -120,6 +116,8 @@ type checkStore interface {
 	placeOf(id uint32) (pages.Info, format.DirEntry)
 	readPage(buf []byte, e format.DirEntry) error
 	holders() []*Volume
+	identityPageCount() uint64
+	identityWindow(low, limit, stride uint64) *slotWindow
 }
 
 // checker walks all trees of a store at rest and counts again everything that the store counts.
@@ -132,8 +130,6 @@ type checker struct {
 	under   map[uint32]uint64 // mapped blocks below shared pages of maps
 	live    []uint32          // by segment
 	pages   []uint32
-	refs    []uint32 // of identities in the window
-	low     BID
 	prover  *prover // nil: stored blocks are not read
 	list    []suspect
 }
@@ -357,85 +353,6 @@ func (k *checker) trees(ctx context.Context) error {
 		if !v.deleting { // while it is deleted its counters do not matter
 			k.counters(v, nameOf(v))
 		}
-	}
-	return nil
-}
-
-// identities compares the references of all identities with the maps, one window after the other.
-func (k *checker) identities(ctx context.Context) error {
-	end := k.st.end
-	k.refs = make([]uint32, min(uint64(end), checkWindow))
-	for k.low = 0; k.low < end; k.low += checkWindow {
-		clear(k.refs)
-		clear(k.seen)
-		err := k.maps(ctx, false, func(_ uint64, leaf uint32, page []byte) {
-			k.withoutElder(leaf, page)
-			for i := range format.WordsPerPage {
-				if w := BID(format.Word(page, i)).slot(); w == 0 {
-					continue
-				} else if w >= uint64(k.low) && w-uint64(k.low) < uint64(len(k.refs)) {
-					k.refs[w-uint64(k.low)]++
-				} else if w == uint64(unknownBlock) {
-					k.r.add("page %d maps a block of which nothing is known any more", leaf)
-				} else if w >= uint64(end) {
-					k.r.add("page %d maps identity %d, which was never made", leaf, w)
-				}
-			}
-		})
-		if err != nil {
-			return err
-		}
-		first := k.low == 0
-		err = k.walk(ctx, k.st.identities, pages.EntryShift, "identities", first,
-			func(at uint64, _ uint32, page []byte) {
-				var e format.Entry
-				for i := range format.EntriesPerPage {
-					bid := at + uint64(i)
-					if bid < uint64(k.low) || uint64(len(k.refs)) <= bid-uint64(k.low) {
-						continue
-					}
-					want := k.refs[bid-uint64(k.low)]
-					k.refs[bid-uint64(k.low)] = 0
-					format.ParseEntry(format.EntryAt(page, i), &e)
-					switch {
-					case e.Addr == 0 && want != 0:
-						k.r.add("identity %d is dead but %d map entries name it", bid, want)
-					case e.Addr == 0:
-					case e.Refs != want:
-						k.r.counter("identity %d counts %d references, %d map entries name it", bid, e.Refs, want)
-					case want == 0 && !k.st.dormant[bid]:
-						k.r.counter("identity %d has neither references nor pins", bid)
-					}
-					if e.Addr == 0 {
-						continue
-					}
-					k.r.Identities++
-					if !k.st.segs.Valid(e.Addr, uint32(e.Len)) || !storedOK(&e) {
-						k.r.add("identity %d stands at %x with %d bytes of encoding %d, index %d", bid, uint64(e.Addr),
-							e.Len, e.Encoding, e.Index)
-						continue
-					}
-					k.live[e.Addr.Segment()] += e.Share()
-					if k.prover == nil {
-						continue
-					}
-					if k.list = append(k.list, suspect{bid: makeBID(bid, e.Generation),
-						e: e}); len(k.list) == cap(k.list) {
-						k.proveBlocks()
-					}
-				}
-			})
-		if err != nil {
-			return err
-		}
-		for i, n := range k.refs {
-			if n != 0 {
-				k.r.add("identity %d has no entry but %d map entries name it", uint64(k.low)+uint64(i), n)
-			}
-		}
-	}
-	if k.prover != nil {
-		k.proveBlocks()
 	}
 	return nil
 }

@@ -126,6 +126,9 @@ func (c core) entriesEnd() uint64 {
 	return uint64(c.nextBID)
 }
 
+// storedBlocks is the number of live identities.
+func (c core) storedBlocks() uint64 { return uint64(c.stored.Load()) }
+
 // entriesAt calls f under the read lock with the identity page that begins with slot i, nil if there is none. It
 // returns the slot at which the next page begins, or lastSlot at the end. If the page of slot i itself cannot be
 // read, lost is its id.

@@ -58,9 +58,9 @@
 //
 // Background work is in rooms: types with fields and a lock of their own. Each room declares the few methods that it
 // needs as an interface. Type core (core.go) implements all of these interfaces: it walks identities and maps at a
-// consistent moment (walk.go, ownerwalk.go), holds segments, reads blocks, and commits tasks. The core calls no room.
-// It changes a level, a doubt or a signal (shortage.go, doubts.go, chore.go), and the room that waits for this looks
-// again.
+// consistent moment (walk.go, ownerwalk.go, slotwindow.go), holds segments, reads blocks, and commits tasks. The core
+// calls no room. It changes a level, a doubt or a signal (shortage.go, doubts.go, chore.go), and the room that waits for
+// this looks again.
 //
 //	cleaner.go stall.go          choosing segments with garbage; deciding that the pool is full
 //	emptying.go mover.go         moving all live data out of a segment
@@ -74,7 +74,7 @@
 //	repairer.go repairwalk.go    finding intact copies of many damaged blocks, and their places. These come from:
 //	scrubrepair.go refetch.go repairrange.go  a scrub; the cleaner, or a device that was given up; a read
 //	explain.go                   what the bytes of a pool are used for
-//	check.go rest.go dump.go     verifying all counters while operations wait; printing the store for people
+//	check.go checkrefs.go rest.go dump.go  verifying all counters while operations wait; printing the store for people
 //	salvage.go adopt.go          beginning a pool anew with the blocks of the remaining devices
 //	readahead.go l2.go           reading ahead of sequential streams; the cache on flash
 //

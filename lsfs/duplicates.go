@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"iter"
 	"math/bits"
 	"slices"
 	"time"
@@ -63,6 +64,7 @@ type mergeRun struct {
 	stop    <-chan struct{}
 
 	ops    int64
+	pages  int               // of identities, looked at so far
 	list   []catalogue.Block // gathered, not looked up yet
 	known  []uint64          // for each: the identity that the catalogue has, 0: none
 	put    []catalogue.Block
@@ -75,7 +77,8 @@ type mergeRun struct {
 
 // mergeStore is what merging duplicates needs of the store.
 type mergeStore interface {
-	entriesEnd() uint64
+	identityGroups() iter.Seq[uint64]
+	identityPageCount() uint64
 	entry(b BID, e *format.Entry, f func()) (alive bool, err error)
 	peekEntries(low, end uint64, use func(first uint64, page []byte)) error
 	holders() []*Volume
@@ -91,13 +94,13 @@ type mergeStore interface {
 
 // run looks at all identities once.
 func (f *mergeRun) run(ctx context.Context) error {
-	end := f.core.entriesEnd()
-	for group := uint64(0); group*fillPages*format.EntriesPerPage < end; group++ {
+	all := float64(max(1, f.core.identityPageCount()))
+	for low := range f.core.identityGroups() {
 		began := time.Now()
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		if err := f.gather(group, end); err != nil {
+		if err := f.gather(low); err != nil {
 			return err
 		}
 		if len(f.list) >= gatherMax {
@@ -110,7 +113,7 @@ func (f *mergeRun) run(ctx context.Context) error {
 				return err
 			}
 		}
-		f.merger.at(float64(group*fillPages*format.EntriesPerPage) / float64(end) / 2)
+		f.merger.at(min(1, float64(f.pages)/all) / 2)
 		f.rest(time.Since(began))
 	}
 	if err := f.look(); err != nil {
@@ -141,14 +144,14 @@ func merges(e []byte) bool {
 }
 
 // gather adds the identities of one group of pages to the list, except those of pages that have not changed.
-func (f *mergeRun) gather(group, end uint64) error {
-	g := catalogue.GroupMarks{Group: group}
-	if err := f.cat.Marks(group, &g.Marks); err != nil {
+func (f *mergeRun) gather(low uint64) error {
+	g := catalogue.GroupMarks{Group: low / groupSlots}
+	if err := f.cat.Marks(g.Group, &g.Marks); err != nil {
 		return err
 	}
-	low := group * fillPages * format.EntriesPerPage
 	before, changed := len(f.list), false
-	err := f.core.peekEntries(low, min(end, low+fillPages*format.EntriesPerPage), func(first uint64, page []byte) {
+	err := f.core.peekEntries(low, low+groupSlots, func(first uint64, page []byte) {
+		f.pages++
 		mark := &g.Marks[first/format.EntriesPerPage%fillPages]
 		d := digest(page)
 		if d == *mark {

@@ -75,7 +75,8 @@ const (
 // explainStore is what explaining needs of the store.
 type explainStore interface {
 	entriesAt(i uint64, f func(page []byte, next uint64)) (next uint64, lost uint32, err error)
-	entriesEnd() uint64
+	identityPageCount() uint64
+	identityWindow(low, limit, stride uint64) *slotWindow
 	holders() []*Volume
 	standing(v *Volume) standing
 	ownerWalk() *ownerWalk
@@ -86,11 +87,11 @@ func explain(ctx context.Context, c explainStore, exact bool, window uint64,
 	progress func(float64)) (*Explanation, error) {
 	x := newExplainer(c, window, exact, progress)
 	defer x.walk.close()
-	for low := uint64(0); ; low += x.slots {
+	for low := uint64(0); ; low = x.slots.end {
 		if err := x.window(ctx, low); err != nil {
 			return nil, err
 		}
-		if x.stride > 1 || c.entriesEnd() <= low+x.slots {
+		if x.stride > 1 || x.slots.end == lastSlot {
 			return x.result(), nil
 		}
 	}
@@ -105,9 +106,9 @@ type explainer struct {
 	steps    float64 // pages that were looked at, out of expected
 	expected float64
 
-	slots  uint64 // of a window
+	limit  uint64 // identity pages of a window
 	stride uint64 // one identity page in stride is looked at
-	low    uint64
+	slots  *slotWindow
 	owners []owners
 	lens   []uint16
 	met    []uint64 // bitmap: mapped by the volume that is being walked
@@ -124,31 +125,15 @@ type explainer struct {
 }
 
 func newExplainer(c explainStore, window uint64, exact bool, progress func(float64)) *explainer {
-	x := &explainer{core: c, progress: progress, stride: 1, slots: window, index: map[vol.ID]int{}}
-	x.walk = c.ownerWalk()
-	slots := c.entriesEnd()
+	x := &explainer{core: c, progress: progress, stride: 1, limit: window / format.EntriesPerPage,
+		index: map[vol.ID]int{}, walk: c.ownerWalk()}
 	x.expected = float64(x.walk.inUse)
-	switch {
-	case slots <= window:
-		x.slots = slots&^(format.EntriesPerPage-1) + format.EntriesPerPage
-	case exact:
-		x.expected *= float64((slots + window - 1) / window)
-	default:
-		x.stride = (slots + window - 1) / window
+	if windows := max(1, roundUpTo(c.identityPageCount(), x.limit)/x.limit); exact {
+		x.expected *= float64(windows)
+	} else {
+		x.stride = windows
 	}
-	n := x.slots
-	x.owners, x.lens, x.met = make([]owners, n), make([]uint16, n), make([]uint64, (n+63)/64)
 	return x
-}
-
-// place returns the index of a slot in the window, if the window has it.
-func (x *explainer) place(slot uint64) (uint64, bool) {
-	if x.stride > 1 {
-		page := slot / format.EntriesPerPage
-		slot = page/x.stride*format.EntriesPerPage + slot%format.EntriesPerPage
-		return slot, page%x.stride == x.stride/2 && slot < x.slots
-	}
-	return slot - x.low, x.low <= slot && slot-x.low < x.slots
 }
 
 func (x *explainer) step(n float64) {
@@ -174,9 +159,12 @@ func (x *explainer) group(id vol.ID) int {
 
 // window looks at one window of identities.
 func (x *explainer) window(ctx context.Context, low uint64) error {
-	x.low = low
-	clear(x.owners)
-	clear(x.lens)
+	x.slots = x.core.identityWindow(low, x.limit, x.stride)
+	if x.slots.unread != nil {
+		return x.slots.unread
+	}
+	n := x.slots.slots()
+	x.owners, x.lens, x.met = zeroed(x.owners, n), zeroed(x.lens, n), zeroed(x.met, n/64)
 	clear(x.walk.owners)
 	if err := x.lengths(ctx); err != nil {
 		return err
@@ -200,35 +188,28 @@ func (x *explainer) window(ctx context.Context, low uint64) error {
 	return nil
 }
 
+// zeroed returns n zero values, in the memory of list if they fit.
+func zeroed[T any](list []T, n uint64) []T { return append(list[:0], make([]T, n)...) }
+
 // lengths reads how many stored bytes each identity of the window has.
 func (x *explainer) lengths(ctx context.Context) error {
-	for i := x.low; ; x.step(1) {
+	for i, first := range x.slots.firsts {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		if x.stride > 1 {
-			// On to the next page of the sample.
-			page := i / format.EntriesPerPage
-			page += (x.stride + x.stride/2 - page%x.stride) % x.stride
-			i = page * format.EntriesPerPage
-		} else if x.low+x.slots <= i {
-			return nil
-		}
-		next, _, err := x.core.entriesAt(i, func(page []byte, _ uint64) {
+		_, _, err := x.core.entriesAt(first, func(page []byte, _ uint64) {
 			for k := 0; page != nil && k < format.EntriesPerPage; k++ {
-				e := format.EntryAt(page, k)
-				if at, ok := x.place(i + uint64(k)); ok && format.EntryAddr(e) != 0 {
-					x.lens[at] = uint16(min(format.EntryShare(e), dedup.BlockSize))
+				if e := format.EntryAt(page, k); format.EntryAddr(e) != 0 {
+					x.lens[i*format.EntriesPerPage+k] = uint16(min(format.EntryShare(e), dedup.BlockSize))
 				}
 			}
 		})
 		if err != nil {
 			return err
 		}
-		if i = next; i == lastSlot {
-			return nil
-		}
+		x.step(1)
 	}
+	return ctx.Err()
 }
 
 // holder walks the maps of one volume or snapshot, and the trees that it is about to give back.
@@ -246,7 +227,7 @@ func (x *explainer) holder(ctx context.Context, v *Volume) error {
 		share := &x.groups[g]
 		if st.snapshot {
 			mine = owners(g+1)<<ownerShift | ownedBySnapshot
-			if x.low == 0 {
+			if x.slots.low == 0 {
 				share.Snapshots++
 			}
 		} else {
@@ -265,7 +246,7 @@ func (x *explainer) holder(ctx context.Context, v *Volume) error {
 			if w == 0 {
 				continue
 			}
-			at, ok := x.place(w.slot())
+			at, ok := x.slots.number(w.slot())
 			if !ok {
 				continue
 			}

@@ -253,7 +253,7 @@ func TestExplain(t *testing.T) {
 			t.Fatalf("in one window %+v\nin many       %+v", one, many)
 		}
 		sampled, err := explain(ctx, core{s}, false, 512, nil)
-		if err != nil || 512 < s.nextBID && sampled.Sample < 2 {
+		if err != nil || 512 < s.pg.EntryPages()*format.EntriesPerPage && sampled.Sample < 2 {
 			t.Fatal(err, sampled)
 		}
 		mustAddUp(t, sampled)

@@ -272,13 +272,17 @@ func (x *clan) watchedStep() {
 	x.must(x.s.trimmer.wait(x.Context()))
 	const slots = 1 << 20
 	s, before := x.s, x.counting()
-	pass := newRefPass(0, slots)
+	all := &slotWindow{end: lastSlot}
+	for first := uint64(0); first < slots; first += format.EntriesPerPage {
+		all.firsts = append(all.firsts, first)
+	}
+	pass := newRefPass(all)
 	core{s}.watchRefs(pass)
 	x.step()
 	x.must(x.s.trimmer.wait(x.Context()))
 	core{s}.watchRefs(nil)
 	for b, words := range x.counting() {
-		if s == x.s && !slices.Equal(words, before[b]) && pass.touched[b.slot()/64]&(1<<(b.slot()%64)) == 0 {
+		if _, untouched := pass.counted(b.slot()); s == x.s && !slices.Equal(words, before[b]) && untouched {
 			x.Fatalf("identity %d was counted by %v, and now silently by %v", b, before[b], words)
 		}
 	}

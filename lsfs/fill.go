@@ -48,9 +48,12 @@ func (s *Store) fillIndex() {
 	ops := s.stats.ops.Load()
 	for inserted < slots-slots/8 && end > 0 && !s.stopping() {
 		began := time.Now()
-		low := (end - 1) &^ (fillPages*format.EntriesPerPage - 1)
-		// Each use of the index verifies the entry that it finds, so an outdated page does no harm.
-		err := s.peekEntries(low, end, func(first uint64, page []byte) { inserted += s.indexPage(first, page) })
+		high, err := s.identitiesBelow(end)
+		low := (max(high, 1) - 1) &^ (groupSlots - 1)
+		if err == nil {
+			// Each use of the index verifies the entry that it finds, so an outdated page does no harm.
+			err = s.peekEntries(low, high, func(first uint64, page []byte) { inserted += s.indexPage(first, page) })
+		}
 		if err != nil {
 			s.news.Warn("fingerprint index is incomplete", "err", err)
 			return

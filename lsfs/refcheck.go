@@ -34,6 +34,8 @@ type refCheck struct {
 type refStore interface {
 	entriesAt(i uint64, f func(page []byte, next uint64)) (next uint64, lost uint32, err error)
 	entriesEnd() uint64
+	identityPageCount() uint64
+	identityWindow(low, limit, stride uint64) *slotWindow
 	eachCountedLeaf(ctx context.Context, throttle readThrottle, skip func(leaf uint32) bool,
 		f func(v vol.ID, first uint64, leaf uint32, data []byte)) error
 	watchRefs(r *refPass)
@@ -45,10 +47,8 @@ type refStore interface {
 const (
 	// walksMax bounds the walks for one window. If clones keep coming, the window is left for the next pass.
 	walksMax = 6
-	// Each window takes a walk of all maps. So that the time grows only in proportion to the pool, there are at most
-	// windowsMax of them, which takes 18 MiB of RAM for each TiB of blocks. A window has at least windowLeast
-	// identities: 72 MiB.
-	windowsMax, windowLeast = 16, 64 << 20
+	// A window has at least windowLeast identities: 80 MiB. In a large pool it takes 20 MiB for each TiB of blocks.
+	windowLeast = 64 << 20
 	// wrongMax bounds the wrong counts that one comparison lists; the next one finds the rest.
 	wrongMax = 100_000
 	// correctedTold bounds the events of one correction; the log lists all.
@@ -64,7 +64,7 @@ var errBusy = errors.New("maps change too fast")
 func (k *refCheck) references(ctx context.Context) error {
 	right, err := k.prove(ctx, k.pass.next())
 	if err == nil && !right && k.doubts.low.Load() {
-		k.pass.at(0, 1, donePages, doneReferences)
+		k.pass.at(0, donePages)
 		right, err = k.prove(ctx, 0)
 	}
 	if err == nil && right && k.doubts.low.Swap(false) {
@@ -75,18 +75,15 @@ func (k *refCheck) references(ctx context.Context) error {
 	return err
 }
 
-// prove checks the identities from slot at to the last one. right means that it has checked all of them, and that no
-// count was too low.
+// prove checks the identities from slot at to the last one that exists now. right means that it has checked all of
+// them, and that no count was too low.
 func (k *refCheck) prove(ctx context.Context, at uint64) (right bool, err error) {
-	low, whole := uint64(0), at == 0
+	low, whole, end := uint64(0), at == 0, roundUpTo(k.core.entriesEnd(), format.EntriesPerPage)
 	k.blind = false
-	for first := true; ; first = false {
-		end := k.core.entriesEnd()
-		if end <= at {
-			return low == 0 && whole && !first && !k.blind, nil
-		}
-		size := max(k.least, roundUpTo(end, windowsMax*format.EntriesPerPage)/windowsMax)
-		window := func() ([]wrongCount, error) { return k.window(ctx, BID(at), min(size, end-at), first) }
+	for first := true; at < end; first = false {
+		w := k.core.identityWindow(at, windowPages(k.core.identityPageCount(), k.least), 1)
+		k.blind = k.blind || w.unread != nil
+		window := func() ([]wrongCount, error) { return k.window(ctx, w, first) }
 		wrong, err := window()
 		if err == nil && len(wrong) > 0 {
 			// Correct only counts that a second look finds wrong, too.
@@ -107,9 +104,10 @@ func (k *refCheck) prove(ctx context.Context, at uint64) (right bool, err error)
 		} else if err != nil {
 			return false, err
 		}
-		at += size
-		k.pass.at(at, end, donePages, doneReferences)
+		at = min(w.end, end)
+		k.pass.at(at, progress(at, end, donePages, doneReferences))
 	}
+	return low == 0 && whole && !k.blind, nil
 }
 
 // inBoth returns the wrong counts that two looks have in common. For a segment it compares only the error: the live
@@ -133,10 +131,10 @@ func inBoth(a, b []wrongCount) (both []wrongCount) {
 	return both
 }
 
-// window counts the references to n identities from low on, and lists the wrong counts. With live it also sums up the
+// window counts the references to the identities of a window, and lists the wrong counts. With live it also sums up the
 // live bytes of segments, over all identities.
-func (k *refCheck) window(ctx context.Context, low BID, n uint64, live bool) (wrong []wrongCount, err error) {
-	r := newRefPass(low, n)
+func (k *refCheck) window(ctx context.Context, w *slotWindow, live bool) (wrong []wrongCount, err error) {
+	r := newRefPass(w)
 	if live {
 		r.live = make([]uint32, k.segs.Count())
 	}
@@ -144,10 +142,10 @@ func (k *refCheck) window(ctx context.Context, low BID, n uint64, live bool) (wr
 	count := func(v vol.ID, first uint64, id uint32, leaf []byte) {
 		r.see(id)
 		for i := range format.WordsPerPage {
-			if w := BID(format.Word(leaf, i)).slot(); w >= uint64(low) && w-uint64(low) < n {
-				r.counts.add(w - uint64(low))
-			} else if w == uint64(unknownBlock) {
+			if b := BID(format.Word(leaf, i)); b == unknownBlock {
 				k.lost.note(Place{v, vol.BlockNo(first) + vol.BlockNo(i), 1})
+			} else if n, ok := w.number(b.slot()); ok && b != 0 {
+				r.counts.add(n)
 			}
 		}
 	}
@@ -169,8 +167,7 @@ func (k *refCheck) window(ctx context.Context, low BID, n uint64, live bool) (wr
 
 // compare compares the counts of identities with those of a window.
 func (k *refCheck) compare(ctx context.Context, r *refPass) (wrong []wrongCount, err error) {
-	end := uint64(r.low) + r.counts.len()
-	i := uint64(r.low) &^ (format.EntriesPerPage - 1)
+	i, end := r.window.low&^(format.EntriesPerPage-1), r.window.end
 	if r.live != nil {
 		i = 0
 	}
@@ -207,11 +204,7 @@ func (k *refCheck) comparePage(r *refPass, first uint64, page []byte) (wrong []w
 		if r.live != nil && e.Addr != 0 && k.segs.Valid(e.Addr, uint32(e.Len)) && int(e.Addr.Segment()) < len(r.live) {
 			r.live[e.Addr.Segment()] += e.Share()
 		}
-		at := uint64(bid) - uint64(r.low)
-		if bid == 0 || bid < r.low || r.counts.len() <= at || r.touched[at/64]&(1<<(at%64)) != 0 {
-			continue
-		}
-		if want := r.counts.at(at); e.Addr == 0 && want != 0 || e.Addr != 0 && e.Refs != want {
+		if want, ok := r.counted(uint64(bid)); ok && (e.Addr == 0 && want != 0 || e.Addr != 0 && e.Refs != want) {
 			wrong = append(wrong, wrongCount{bid: makeBID(uint64(bid), e.Generation), have: e.Refs, want: want})
 		}
 	}

@@ -3,6 +3,7 @@ package lsfs
 import (
 	"bytes"
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"sync"
@@ -30,7 +31,12 @@ func (c *countedStore) entriesAt(i uint64, f func([]byte, uint64)) (uint64, uint
 	return format.EntriesPerPage, 0, nil
 }
 
-func (c *countedStore) entriesEnd() uint64 { return 4 }
+func (c *countedStore) entriesEnd() uint64        { return 4 }
+func (c *countedStore) identityPageCount() uint64 { return 1 }
+
+func (c *countedStore) identityWindow(uint64, uint64, uint64) *slotWindow {
+	return &slotWindow{end: lastSlot, firsts: []uint64{0}}
+}
 
 func (c *countedStore) eachCountedLeaf(_ context.Context, _ readThrottle, skip func(uint32) bool,
 	f func(vol.ID, uint64, uint32, []byte)) error {
@@ -91,6 +97,30 @@ func TestRefCheckAlone(t *testing.T) {
 	}
 	if told := []string{"refs-low", "counter-corrected", "counter-corrected", "reclaim-resumed"}; !slices.Equal(events, told) {
 		t.Errorf("events %v, want %v", events, told)
+	}
+}
+
+// blindWindows makes windows as if a page above the identities had been unreadable for a moment.
+type blindWindows struct{ refStore }
+
+func (blindWindows) identityWindow(low, _, _ uint64) *slotWindow {
+	return &slotWindow{low: low, end: lastSlot, unread: errors.New("no answer")}
+}
+
+// TestRefsNeedAllPages: counts are not proven right by a window that lacks pages.
+func TestRefsNeedAllPages(t *testing.T) {
+	r := newRig(t, 1, 16<<20)
+	r.cfg.ScrubInterval = -1
+	s := r.start()
+	defer mustClose(t, s)
+	poured(t, s, 20)
+	s.doubts.low.Store(true)
+	check := &s.rooms().phases.refs
+	for _, check.core = range []refStore{blindWindows{core{s}}, core{s}} {
+		mustScrub(t, s)
+		if _, blind := check.core.(blindWindows); s.Scrub().Reclaim == blind {
+			t.Errorf("blind: %v, and space is freed: %v", blind, s.Scrub().Reclaim)
+		}
 	}
 }
 

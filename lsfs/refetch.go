@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"time"
 
 	"github.com/twinsan/twinsan/lsfs/disks"
@@ -31,7 +32,7 @@ type refetcher struct {
 
 // refetchStore is what emptying bad segments needs of the store.
 type refetchStore interface {
-	entriesEnd() uint64
+	identityGroups() iter.Seq[uint64]
 	peekEntries(low, end uint64, use func(first uint64, page []byte)) error
 	rewriteMetadata(in func(segment uint32) bool) error
 	checkpoint() error
@@ -144,11 +145,10 @@ func (k *refetcher) empty(ctx context.Context, segments []uint32) error {
 func (k *refetcher) blocks(ctx context.Context, chosen func(format.Addr) bool) error {
 	job := placeRepairs{blocks: identitySet{}, throttle: k.rest, done: k.count,
 		damaged: func(l *suspect) bool { return chosen(l.e.Addr) }}
-	const group = fillPages * format.EntriesPerPage
-	for low, end := uint64(0), k.store.entriesEnd(); low < end; low += group {
+	for low := range k.store.identityGroups() {
 		began := time.Now()
 		// The blocks of identities that cannot be read are left to the scrub.
-		_ = k.store.peekEntries(low, min(end, low+group), func(first uint64, page []byte) {
+		_ = k.store.peekEntries(low, low+groupSlots, func(first uint64, page []byte) {
 			for i := range format.EntriesPerPage {
 				if chosen(format.EntryAddr(format.EntryAt(page, i))) {
 					job.blocks.add(BID(first) + BID(i))
@@ -156,7 +156,7 @@ func (k *refetcher) blocks(ctx context.Context, chosen func(format.Addr) bool) e
 			}
 		})
 		err := k.rest(ctx, 0, time.Since(began))
-		if err == nil && len(job.blocks) > 0 && (job.blocks.full() || end <= low+group) {
+		if err == nil && job.blocks.full() {
 			err = k.byPlace(ctx, job)
 			clear(job.blocks)
 		}
@@ -164,7 +164,10 @@ func (k *refetcher) blocks(ctx context.Context, chosen func(format.Addr) bool) e
 			return err
 		}
 	}
-	return nil
+	if len(job.blocks) == 0 {
+		return nil
+	}
+	return k.byPlace(ctx, job)
 }
 
 // rest is a readThrottle.

@@ -11,7 +11,7 @@ import (
 // identity is not compared. moved corrects the sum of a segment. share reports that a clone made a leaf reachable from
 // another place, which the walk of the maps may have passed. Guarded by Store.mu.
 type refPass struct {
-	low     BID
+	window  *slotWindow
 	counts  tally
 	touched []uint64    // bitmap of the window
 	seen    []uint64    // bitmap of leaves that were counted
@@ -22,20 +22,25 @@ type refPass struct {
 	blind  bool     // some identities cannot be read
 }
 
-// newRefPass returns the count for n identities from low on.
-func newRefPass(low BID, n uint64) *refPass {
-	return &refPass{low: low, counts: tally{low: make([]uint8, n)}, touched: make([]uint64, (n+63)/64)}
+// newRefPass returns the count for the identities of a window.
+func newRefPass(w *slotWindow) *refPass {
+	return &refPass{window: w, counts: tally{low: make([]uint8, w.slots())}, touched: make([]uint64, w.slots()/64)}
+}
+
+// counted returns the references to a slot. ok is false if they have changed meanwhile, or if the window lacks the slot.
+func (r *refPass) counted(slot uint64) (refs uint32, ok bool) {
+	n, ok := r.window.number(slot)
+	if !ok || r.touched[n/64]&(1<<(n%64)) != 0 {
+		return 0, false
+	}
+	return r.counts.at(n), true
 }
 
 // unnamed reports whether no map names an identity of the page that begins with slot first. Outside of the window it
 // returns false.
 func (r *refPass) unnamed(first uint64) bool {
-	low, end := uint64(r.low), uint64(r.low)+r.counts.len()
-	if first < low || end <= first {
-		return false
-	}
-	for i := first; i < min(first+format.EntriesPerPage, end); i++ {
-		if r.counts.at(i-low) != 0 || r.touched[(i-low)/64]&(1<<((i-low)%64)) != 0 {
+	for slot := first; slot < first+format.EntriesPerPage; slot++ {
+		if refs, ok := r.counted(slot); !ok || refs != 0 {
 			return false
 		}
 	}
@@ -44,8 +49,11 @@ func (r *refPass) unnamed(first uint64) bool {
 
 // touch records that the count of an identity changes. The receiver may be nil.
 func (r *refPass) touch(b BID) {
-	if b = BID(b.slot()); r != nil && r.low <= b && uint64(b-r.low) < r.counts.len() {
-		r.touched[(b-r.low)/64] |= 1 << ((b - r.low) % 64)
+	if r == nil {
+		return
+	}
+	if n, ok := r.window.number(b.slot()); ok {
+		r.touched[n/64] |= 1 << (n % 64)
 	}
 }
 

@@ -30,6 +30,7 @@ type blockScrub struct {
 type blockStore interface {
 	entriesAt(i uint64, f func(page []byte, next uint64)) (next uint64, lost uint32, err error)
 	entriesEnd() uint64
+	storedBlocks() uint64
 	entry(b BID, e *format.Entry, f func()) (alive bool, err error)
 	blockAt(v vol.ID, no vol.BlockNo) (l suspect, err error)
 	moveBlocks(moves []move) error
@@ -51,12 +52,14 @@ func (k *blockScrub) close() {
 	}
 }
 
-// blocks reads every stored block, in the order of identities, which is nearly that of the log.
+// blocks reads the stored blocks, in the order of identities, which is nearly that of the log. It stops at the present
+// end of the identities: hosts may add blocks faster than a pass reads them.
 func (k *blockScrub) blocks(ctx context.Context) error {
-	for i := k.pass.next(); i != lastSlot; {
+	end, stored := roundUpTo(k.core.entriesEnd(), format.EntriesPerPage), k.core.storedBlocks()
+	for i := k.pass.next(); i < end; {
 		k.list = k.list[:0]
 		var unread error
-		for bytes := 0; bytes < proverBytes && i != lastSlot && unread == nil; {
+		for bytes := 0; bytes < proverBytes && i < end && unread == nil; {
 			// An unreadable page, with its 64 identities, counts in the phase for pages. There may be many of them: the
 			// pass can be stopped at each.
 			i, _, unread = k.core.entriesAt(i, func(page []byte, _ uint64) { bytes += k.hold(BID(i), page) })
@@ -71,7 +74,8 @@ func (k *blockScrub) blocks(ctx context.Context) error {
 		if err := k.storeWell(ctx, k.list); err != nil {
 			return err
 		}
-		k.pass.note(func(r *ScrubResult) { r.Blocks += uint64(len(k.list)) })
+		var read uint64
+		k.pass.note(func(r *ScrubResult) { r.Blocks += uint64(len(k.list)); read = r.Blocks })
 		took := time.Since(start)
 		if k.repairs.due() { // before the rest, which takes hours after many refused reads
 			if err := k.repairs.settle(ctx); err != nil {
@@ -81,9 +85,8 @@ func (k *blockScrub) blocks(ctx context.Context) error {
 		if err := k.pass.throttle(ctx, n, took); err != nil {
 			return err
 		}
-		end := k.core.entriesEnd()
 		k.pass.pin(len(k.repairs.waiting) > 0)
-		k.pass.at(min(i, roundUpTo(end, format.EntriesPerPage)), end, doneReferences, doneBlocks)
+		k.pass.at(min(i, end), progress(read, stored, doneReferences, doneBlocks))
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/twinsan/twinsan/lsfs/format"
 	"github.com/twinsan/twinsan/lsfs/pages"
+	"github.com/twinsan/twinsan/vol"
 )
 
 // unreadStore has identities, and a device that cannot read any of them.
@@ -25,7 +26,8 @@ func (u *unreadStore) entriesAt(i uint64, _ func([]byte, uint64)) (uint64, uint3
 	return pages.NextSpan(i, pages.EntryShift), 0, errors.New("no answer")
 }
 
-func (u *unreadStore) entriesEnd() uint64 { return 1 << 30 }
+func (u *unreadStore) entriesEnd() uint64   { return 1 << 30 }
+func (u *unreadStore) storedBlocks() uint64 { return 1 << 30 }
 
 // TestScrubStopsAtUnreadable: a scrub can be stopped while a device reads no page of identities.
 func TestScrubStopsAtUnreadable(t *testing.T) {
@@ -69,4 +71,37 @@ func TestUnreadableTopOfIdentities(t *testing.T) {
 	}
 	r.spoilPage(s, top) // the same bits once more: it is whole again
 	mustClose(t, s)
+}
+
+// TestScrubEndsUnderLoad: a host overwrites its volume faster than the scrub reads. The pass ends all the same, so that
+// the next one gets to the old blocks again.
+func TestScrubEndsUnderLoad(t *testing.T) {
+	const blocks = 512
+	r := newRig(t, 1, 32<<20)
+	r.cfg.ScrubInterval = -1
+	s := r.start()
+	defer mustClose(t, s)
+	mustCreate(t, s, 1, blocks)
+	c, seq, rounds := newClient(t, s), vol.Seq(0), uint64(0)
+	fillNoise(c, &seq, blocks, 1)
+	phases := &s.rooms().phases
+	phases.blocks.core = afterEachRead{phases.blocks.core, func() {
+		if rounds++; rounds < 30 {
+			fillNoise(c, &seq, blocks, rounds*blocks+1)
+		}
+	}}
+	if last := mustScrub(t, s); last.Blocks > blocks {
+		t.Errorf("the pass has followed the host through %d blocks", last.Blocks)
+	}
+}
+
+// afterEachRead calls a function when a scrub has read a page of identities.
+type afterEachRead struct {
+	blockStore
+	do func()
+}
+
+func (a afterEachRead) entriesAt(i uint64, f func([]byte, uint64)) (uint64, uint32, error) {
+	defer a.do()
+	return a.blockStore.entriesAt(i, f)
 }

@@ -70,7 +70,7 @@ func (k *commitScrub) commits(ctx context.Context) error {
 			return err
 		}
 		k.pass.pin(len(move) > 0 || len(vague) > 0)
-		k.pass.at(uint64(n), uint64(count), doneBlocks, 1)
+		k.pass.at(uint64(n), progress(uint64(n), uint64(count), doneBlocks, 1))
 	}
 	used, err := k.inUse(ctx, r, vague)
 	if err != nil {

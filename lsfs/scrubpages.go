@@ -65,7 +65,7 @@ func (k *pageScrub) pages(ctx context.Context) error {
 		if err := k.pass.throttle(ctx, format.PageSize, time.Since(start)); err != nil {
 			return err
 		}
-		k.pass.at(uint64(id), uint64(end), 0, donePages)
+		k.pass.at(uint64(id), progress(uint64(id), uint64(end), 0, donePages))
 	}
 }
 

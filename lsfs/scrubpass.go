@@ -62,17 +62,20 @@ func (k *scrubPass) pin(pinned bool) {
 	k.pinned = pinned
 }
 
-// at records that a phase has reached next, out of end. At the beginning of the phase the progress of the pass is from,
-// at its end it is to.
-func (k *scrubPass) at(next, end uint64, from, to float64) {
+// at records the place at which a phase goes on, and the progress of the pass.
+func (k *scrubPass) at(next uint64, done float64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if !k.pinned {
 		k.state.Next = next
 	}
-	if end > 0 {
-		k.done = from + (to-from)*min(1, float64(next)/float64(end))
-	}
+	k.done = done
+}
+
+// progress is that of a pass whose phase has done n items out of all. It is from when the phase begins, and to when it
+// ends.
+func progress(n, all uint64, from, to float64) float64 {
+	return from + (to-from)*min(1, float64(n)/float64(max(all, 1)))
 }
 
 const (

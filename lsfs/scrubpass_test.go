@@ -35,7 +35,7 @@ func TestScrubPhases(t *testing.T) {
 		k.phases[p] = func(context.Context) error {
 			met = append(met, p)
 			if p == fail {
-				k.at(7, 10, doneReferences, doneBlocks)
+				k.at(7, progress(7, 10, doneReferences, doneBlocks))
 				return stopped
 			}
 			k.damaged(1, p != ScrubCommits)

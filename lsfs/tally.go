@@ -8,8 +8,6 @@ type tally struct {
 	more map[uint64]uint32 // the rest of counters whose byte is full
 }
 
-func (t *tally) len() uint64 { return uint64(len(t.low)) }
-
 func (t *tally) add(i uint64) {
 	if t.low[i] < math.MaxUint8 {
 		t.low[i]++
