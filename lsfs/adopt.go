@@ -13,11 +13,15 @@ import (
 // Salvaged blocks enter the store as copy records of SalvageVolume, whose entries refer to blocks that are already
 // stored. Replay creates missing identities from such entries (see ref), so the log needs no record kind for salvage.
 
+// salvagePlace is the block of SalvageVolume that maps an identity. A pool that has written more than a volume can hold
+// has identities with the same place. Only one of them is kept.
+func salvagePlace(b uint64) uint64 { return BID(b).slot() % VolumeBlocksMax }
+
 // adopted is the result of adopting blocks.
 type adopted struct {
 	looked int // entries of the list that were examined, from its start
 	blocks int // blocks that got an identity, less those that lost theirs to a newer block in the same slot
-	again  int // entries whose block is known, or in the slot of a newer one
+	again  int // entries whose block is known, or whose place is taken
 	bytes  int64
 }
 
@@ -59,11 +63,11 @@ func (s core) runAdopt(list []format.BlockEntry, done *adopted) error {
 	return nil
 }
 
-// unknown returns the blocks of list that the store does not have yet, one for each slot, and the slots among them with
-// an older identity, which has to be removed.
+// unknown returns the blocks of list that the store does not have yet, one for each place, and the places among them
+// with an older identity, which has to be removed.
 func (s core) unknown(list []format.BlockEntry, done *adopted) (live []format.BlockEntry, replaced []uint64,
 	err error) {
-	met := make(map[dedup.Fingerprint]bool, len(list))
+	met, taken := make(map[dedup.Fingerprint]bool, len(list)), make(map[uint64]bool, len(list))
 	live = make([]format.BlockEntry, 0, len(list))
 	for i := range list {
 		e := &list[i]
@@ -71,8 +75,8 @@ func (s core) unknown(list []format.BlockEntry, done *adopted) (live []format.Bl
 			break // BOUNDED
 		}
 		done.looked++
-		slot := BID(e.BID).slot()
-		if met[e.Fingerprint] || len(live) > 0 && BID(live[len(live)-1].BID).slot() == slot {
+		place := salvagePlace(e.BID)
+		if met[e.Fingerprint] || taken[place] {
 			continue
 		}
 		known, older, err := s.salvaged(e)
@@ -83,10 +87,10 @@ func (s core) unknown(list []format.BlockEntry, done *adopted) (live []format.Bl
 			continue
 		}
 		if older >= 0 {
-			replaced = append(replaced, slot)
+			replaced = append(replaced, place)
 			done.bytes -= older
 		}
-		met[e.Fingerprint] = true
+		met[e.Fingerprint], taken[place] = true, true
 		e.Ref = true
 		live = append(live, *e)
 		done.bytes += int64(e.Share())
@@ -96,27 +100,27 @@ func (s core) unknown(list []format.BlockEntry, done *adopted) (live []format.Bl
 }
 
 // stageAdopted appends the records that remove replaced identities and create those of live, a record for each run of
-// slots.
+// places.
 func (s core) stageAdopted(live []format.BlockEntry, replaced []uint64) error {
 	b := &s.batch
 	head := format.OpHead{Volume: uint64(SalvageVolume), Epoch: 1, Seq: 1}
-	put := func(kind format.RecordKind, slot uint64, n, size int) []byte {
-		head.Start, head.Count = slot, uint32(n)
+	put := func(kind format.RecordKind, place uint64, n, size int) []byte {
+		head.Start, head.Count = place, uint32(n)
 		at := b.buf[b.end : b.end+size]
 		format.PutOp(at, kind, &head, size)
 		b.end += size
 		b.n++
 		return at
 	}
-	for _, slot := range replaced {
-		put(format.RecordUnmap, slot, 1, format.OpFixed)
+	for _, place := range replaced {
+		put(format.RecordUnmap, place, 1, format.OpFixed)
 	}
 	for i := 0; i < len(live); {
 		n := 1
-		for i+n < len(live) && BID(live[i+n].BID).slot() == BID(live[i].BID).slot()+uint64(n) {
+		for i+n < len(live) && salvagePlace(live[i+n].BID) == salvagePlace(live[i].BID)+uint64(n) {
 			n++
 		}
-		at := put(format.RecordCopy, BID(live[i].BID).slot(), n, format.OpSize(format.RecordCopy, n, 0))
+		at := put(format.RecordCopy, salvagePlace(live[i].BID), n, format.OpSize(format.RecordCopy, n, 0))
 		for k := range n {
 			format.PutBlock(at[format.OpFixed+k*format.BlockEntrySize:], &live[i+k])
 		}
@@ -132,17 +136,16 @@ func (s core) stageAdopted(live []format.BlockEntry, replaced []uint64) error {
 	return nil
 }
 
-// salvaged says whether a block is already known. If it is not, and its slot has an older identity, older is the stored
-// bytes of that; else -1.
+// salvaged says whether a block is already known, or its place is taken. If not, and the place has an identity of an
+// older generation, older is the stored bytes of that; else -1.
 func (s core) salvaged(e *format.BlockEntry) (known bool, older int64, err error) {
-	slot := BID(e.BID).slot()
 	for {
 		older = -1
 		s.mu.RLock()
-		at, _, missing := s.slotEntry(slot)
+		b, at, missing := s.volumes[SalvageVolume].identity(vol.BlockNo(salvagePlace(e.BID)))
 		if missing == 0 {
 			if at != nil {
-				if known = format.EntryGeneration(at) >= BID(e.BID).generation(); !known {
+				if known = b.generation() >= BID(e.BID).generation(); !known {
 					older = int64(format.EntryShare(at))
 				}
 			}

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/twinsan/twinsan/dedup"
+	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/lsfs/format"
 	"github.com/twinsan/twinsan/vol"
 )
@@ -101,4 +102,42 @@ func TestAgedPool(t *testing.T) {
 			mustClose(t, s)
 		})
 	}
+}
+
+// TestSalvageAged: a pool has written more than the largest volume holds. A salvage keeps its blocks, except one of each
+// two that would have the same place.
+func TestSalvageAged(t *testing.T) {
+	const run, twins = 320, 32
+	r := &salvageRig{rig: newTiers(t, 32<<20, 32<<20)}
+	r.persist()
+	s := r.start()
+	mustCreate(t, s, 1, 4*run)
+	c, seq := newClient(t, s), vol.Seq(0)
+	for island, first := range []uint64{run, 3*VolumeBlocksMax - run/2, 7*VolumeBlocksMax + 2*run - twins, 1<<40 + 8*run} {
+		s.enter()
+		s.bids.allotted.frontier = first
+		s.leave()
+		for at := uint64(island * run); at < uint64(island+1)*run; at++ {
+			seq++
+			c.must(c.write(1, seq, vol.BlockNo(at), noiseAt(at)))
+			r.models[0] = append(r.models[0], func(uint64) []byte { return noiseAt(at) })
+		}
+	}
+	if err := (core{s}).turnTheLog(); err != nil {
+		t.Fatal(err)
+	}
+	demoteAll(s)
+	if n := where(t, s.Volume(1), 0, 4*run)[disks.Capacity]; n != 4*run {
+		t.Fatalf("%d blocks are on capacity", n)
+	}
+	mustClose(t, s)
+	r.lose("flash")
+	if report := r.salvage(t); report.Blocks != 4*run-twins || report.Damaged != 0 {
+		t.Errorf("%+v", report)
+	}
+	r.models[1], r.models[2] = r.models[0][:1], r.models[0][:1]
+	s, _ = r.mustRefill(t)
+	r.mustClean(t, s)
+	r.mustHold(t, s)
+	mustClose(t, s)
 }

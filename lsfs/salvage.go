@@ -23,8 +23,8 @@ import (
 //	           becomes an identity at its old place and with its old BID: so the cleaner finds it by the old records
 //	super      the last checkpoint is the only one that writes superblocks
 //
-// A hidden volume, SalvageVolume, maps the kept blocks, each at the number of its slot. So REFS, LIVE, replay and
-// checks hold as for any other block, and deleting the volume frees the blocks.
+// A hidden volume, SalvageVolume, maps the kept blocks, each at a place that its slot gives (salvagePlace). So REFS,
+// LIVE, replay and checks hold as for any other block, and deleting the volume frees the blocks.
 //
 // Until the superblocks are written, the devices describe the old pool, and the segments of its root are not used: an
 // interrupted salvage can be run again. The new log cannot be taken for a continuation of the old one, nor the old for

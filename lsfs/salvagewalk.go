@@ -90,7 +90,7 @@ func (w *walker) stored(e *format.BlockEntry) []byte {
 	off := e.Addr.Offset()
 	entry := format.Entry{Len: e.Len, Encoding: e.Encoding, Index: e.Index}
 	if off == 0 || uint64(len(w.buf)) < uint64(off)+uint64(e.Len) || !storedOK(&entry) ||
-		VolumeBlocksMax <= BID(e.BID).slot() || BID(e.BID).slot() == 0 {
+		BID(e.BID).slot() == unknownBlock.slot() || BID(e.BID).slot() == 0 {
 		return nil
 	}
 	return w.buf[off : off+uint32(e.Len)]
