@@ -82,7 +82,7 @@ func (k *refetcher) attempts(ctx context.Context) {
 			pause, least = refetchSoon, refetchSoon
 			continue
 		}
-		k.tellStuck()
+		k.tellStuck(err == nil)
 		least = min(2*least, refetchLate)
 		pause = max(least, refetchIdle*time.Since(began))
 	}
@@ -104,13 +104,14 @@ func (k *refetcher) due() (list []uint32) {
 	return list
 }
 
-// tellStuck reports the drains that wait for blocks of which there is no copy.
-func (k *refetcher) tellStuck() {
+// tellStuck reports the devices that cannot be emptied for want of copies. A lost device is expected to wait for other
+// nodes, so it is reported only if those were asked.
+func (k *refetcher) tellStuck(asked bool) {
 	left := map[*disks.Disk]int{}
 	due := k.due()
 	k.segs.Inspect(func() {
 		for _, n := range due {
-			if d := k.segs.DiskOf(n); d != nil && d.Leaving() && !d.Lost() {
+			if d := k.segs.DiskOf(n); d != nil && d.Leaving() && (asked || !d.Lost()) {
 				left[d]++
 			}
 		}

@@ -3,6 +3,7 @@ package lsfs
 import (
 	"context"
 	"errors"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -88,6 +89,9 @@ func TestRefetch(t *testing.T) {
 		if n := unanswered.Load(); n == 0 || n > 2*int64(l.held) {
 			t.Errorf("%d blocks were asked for in some minutes without the other node", n)
 		}
+		if d := l.Devices()[1]; d.Stuck != "" {
+			t.Errorf("nobody could be asked yet: %+v", d)
+		}
 		before := l.commits()
 		up.Store(true)
 		time.Sleep(refetchLate + time.Second)
@@ -102,6 +106,36 @@ func TestRefetch(t *testing.T) {
 			t.Errorf("%d events: %q", len(events), events[:5])
 		}
 		l.mustBeWhole(t)
+	})
+}
+
+// TestRefetchInVain: the other node lacks a block of the lost device. The list of devices says how to go on, and the
+// device leaves when the block is overwritten.
+func TestRefetchInVain(t *testing.T) {
+	oneClient(t)
+	synctest.Test(t, func(t *testing.T) {
+		const lacked = 1000
+		l := newLossRig(t)
+		defer mustClose(t, l.Store)
+		if err := l.DeleteSnapshot(t.Context(), 2); err != nil {
+			t.Fatal(err)
+		}
+		l.setBlockDonor(func(ctx context.Context, fp dedup.Fingerprint, places []Place) (dedup.Block, error) {
+			if places[0].Start == lacked {
+				return dedup.Block{}, ErrNotFound
+			}
+			return byPlaceOnly(lossContent)(ctx, fp, places)
+		})
+		time.Sleep(refetchLate)
+		if d := l.Devices()[1]; d.LiveBytes != dedup.BlockSize || !strings.Contains(d.Stuck, "scrub start") {
+			t.Errorf("%+v", d)
+		}
+		c := newClient(t, l.Store)
+		c.must(c.write(1, l.Volume(1).Meta().Durable.Seq+1, lacked, noise(1<<40)))
+		time.Sleep(5 * l.cfg.CheckpointInterval)
+		if len(l.Devices()) != 1 {
+			t.Errorf("the device stays: %+v", l.Devices())
+		}
 	})
 }
 
