@@ -627,6 +627,12 @@ func TestOpenSaysWhatIsMissing(t *testing.T) {
 	if _, err := setup.Init(t.Context(), c, setup.InitOptions{Cluster: "lab"}); err != nil {
 		t.Fatal(err)
 	}
+	greedy := *c
+	greedy.Store.Index = 128 << 40 // more than a process can map
+	greedy.Store.MetadataRAM = 0
+	if _, err := Open(t.Context(), &greedy, Options{}); err == nil || !strings.Contains(err.Error(), "lower cache") {
+		t.Errorf("too little memory: %v", err)
+	}
 	if err := os.Remove(c.Store.Devices[0]); err != nil {
 		t.Fatal(err)
 	}

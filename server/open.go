@@ -2,10 +2,12 @@ package server
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/twinsan/twinsan/lsfs"
@@ -102,6 +104,14 @@ func Open(ctx context.Context, c *config.Config, o Options) (_ *Node, err error)
 	return n, nil
 }
 
+// storeError describes why the store does not open.
+func storeError(err error) error {
+	if errors.Is(err, syscall.ENOMEM) {
+		return fmt.Errorf("open the store: %w\n  lower cache or metadata-ram in the node's file; see: twinsan doctor", err)
+	}
+	return fmt.Errorf("open the store: %w", err)
+}
+
 func (n *Node) openStore(ctx context.Context) error {
 	options, err := pool.StoreOptions(n.config)
 	if err != nil {
@@ -128,7 +138,7 @@ func (n *Node) openStore(ctx context.Context) error {
 	}
 	start := time.Now()
 	if n.store, err = lsfs.Open(ctx, options); err != nil {
-		return fmt.Errorf("open the store: %w", err)
+		return storeError(err)
 	}
 	n.readLoad()
 	n.log.Info("store is open", "took", time.Since(start).Round(time.Millisecond), "volumes", len(n.store.Volumes()))
