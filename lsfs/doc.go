@@ -59,8 +59,8 @@
 // Background work is in rooms: types with fields and a lock of their own. Each room declares the few methods that it
 // needs as an interface. Type core (core.go) implements all of these interfaces: it walks identities and maps at a
 // consistent moment (walk.go, ownerwalk.go, slotwindow.go), holds segments, reads blocks, and commits tasks. The core
-// calls no room. It changes a level, a doubt or a signal (shortage.go, doubts.go, chore.go), and the room that waits for
-// this looks again.
+// calls no room. It changes a level, a doubt or a signal (shortage.go, doubts.go, chore.go), and the room that waits
+// for this looks again.
 //
 //	cleaner.go stall.go          choosing segments with garbage; deciding that the pool is full
 //	emptying.go mover.go         moving all live data out of a segment

@@ -27,7 +27,7 @@ func newRefPass(w *slotWindow) *refPass {
 	return &refPass{window: w, counts: tally{low: make([]uint8, w.slots())}, touched: make([]uint64, w.slots()/64)}
 }
 
-// counted returns the references to a slot. ok is false if they have changed meanwhile, or if the window lacks the slot.
+// counted returns the references to a slot. ok is false if they have changed since, or the window lacks the slot.
 func (r *refPass) counted(slot uint64) (refs uint32, ok bool) {
 	n, ok := r.window.number(slot)
 	if !ok || r.touched[n/64]&(1<<(n%64)) != 0 {

@@ -107,7 +107,7 @@ func Open(ctx context.Context, c *config.Config, o Options) (_ *Node, err error)
 // storeError describes why the store does not open.
 func storeError(err error) error {
 	if errors.Is(err, syscall.ENOMEM) {
-		return fmt.Errorf("open the store: %w\n  lower cache or metadata-ram in the node's file; see: twinsan doctor", err)
+		return fmt.Errorf("open the store: %w\n  lower cache or metadata-ram in the node's file: twinsan doctor", err)
 	}
 	return fmt.Errorf("open the store: %w", err)
 }
