@@ -82,11 +82,11 @@ func (k *blockScrub) blocks(ctx context.Context) error {
 				return err
 			}
 		}
+		k.pass.pin(len(k.repairs.waiting) > 0)
+		k.pass.at(min(i, end), progress(read, stored, doneReferences, doneBlocks))
 		if err := k.pass.throttle(ctx, n, took); err != nil {
 			return err
 		}
-		k.pass.pin(len(k.repairs.waiting) > 0)
-		k.pass.at(min(i, end), progress(read, stored, doneReferences, doneBlocks))
 	}
 	return nil
 }

@@ -41,8 +41,9 @@ func (m *mender) fetch(off uint64, dst []byte) error {
 		if (attempt > 0 || bad.Refused() && next+1 < end) && next <= bad.Block {
 			start := bad.Block - min(bad.Block-next, wire.ChunkBlocks-1)
 			next = min(end, bad.Block+wire.ChunkBlocks)
-			m.repairRange(c, start, next)
-			continue
+			if m.repairRange(c, start, next) {
+				continue
+			}
 		}
 		if err := m.repair(c, bad); err != nil && !errors.As(err, new(*unstored)) { // else it is in the cache
 			m.log.Error("block cannot be repaired", "block", bad.Block, "err", err)
@@ -83,8 +84,9 @@ func (m *mender) repair(c chunkSource, bad *lsfs.CorruptError) error {
 	return err
 }
 
-// repairRange replaces the blocks of a range that could not be read. A block for which that fails is left to repair.
-func (m *mender) repairRange(c Copy, start, end vol.BlockNo) {
+// repairRange replaces the blocks of a range that could not be read, and returns whether it has replaced any. The
+// others are left to repair.
+func (m *mender) repairRange(c Copy, start, end vol.BlockNo) bool {
 	n, err := c.RepairRange(m.ctx, start, end, func(ctx context.Context, list []lsfs.Wanted) {
 		fetchWanted(m.otherReplicas(), list, ctx.Done())
 	})
@@ -94,6 +96,7 @@ func (m *mender) repairRange(c Copy, start, end vol.BlockNo) {
 		m.tell(levelWarn, "block-repaired", "a read met damage between blocks %d and %d; %d blocks there were "+
 			"replaced by the intact copies of other nodes", start, end-1, n)
 	}
+	return n > 0
 }
 
 // otherReplicas returns the links to the other replicas that are in reach.

@@ -25,6 +25,38 @@ func placeOn(t *testing.T, disk *devicetest.Disk, block []byte) int64 {
 	return int64(at)
 }
 
+// refusals makes each failed operation of a disk take some time, and counts them.
+func refusals(disk *devicetest.Disk, takes time.Duration) *atomic.Int32 {
+	n := new(atomic.Int32)
+	disk.Observe(func(op devicetest.Op) {
+		if op.Err != nil {
+			n.Add(1)
+			time.Sleep(takes)
+		}
+	})
+	return n
+}
+
+// TestReadOfBadSectorAlone: without another replica the host gets its error after one attempt.
+func TestReadOfBadSectorAlone(t *testing.T) {
+	t.Parallel()
+	const size = 1 << 20
+	b := newBench(t)
+	disks, start, _ := b.onDisks(1)
+	a := start(1)
+	b.create(size, 1)
+	eventually(t, "the owner serves", func() bool { return a.Volume(1) != nil && a.Volume(1).Serving() })
+	want := pattern(1, size)
+	a.write(t, 0, want)
+	at := placeOn(t, disks[1], want[:blockSize])
+	disks[1].FailRange(devicetest.Read, at, at+blockSize, nil)
+	refused := refusals(disks[1], 0)
+	err := a.do(&Request{Op: OpRead, Len: size, Data: make([]byte, size)})
+	if n := refused.Load(); !errors.Is(err, ErrMedium) || n > 2 {
+		t.Errorf("after %d refused reads: %v", n, err)
+	}
+}
+
 // TestReadOfBadStretch: a long read meets two stretches of bad sectors, which are refused or hold garbage. A disk takes
 // seconds to refuse each read, so the host must not wait for one per sector, nor for a repair. Afterwards the owner's
 // own copy is whole.
@@ -45,12 +77,7 @@ func TestReadOfBadStretch(t *testing.T) {
 			for _, no := range []int{5, 770} {
 				spoil(disks[1], placeOn(t, disks[1], want[no*blockSize:][:blockSize]))
 			}
-			var refused atomic.Int32
-			disks[1].Observe(func(op devicetest.Op) {
-				if op.Err != nil {
-					refused.Add(1)
-				}
-			})
+			refused := refusals(disks[1], 0)
 			if got := a.read(t, 512, size-1024); !bytes.Equal(got, want[512:size-512]) {
 				t.Error("the content differs")
 			}
@@ -88,11 +115,7 @@ func TestResyncOverSlowBadSectors(t *testing.T) {
 			at := placeOn(t, disks[1], want[no*blockSize:][:blockSize])
 			disks[1].FailRange(devicetest.Read, at, at+blockSize, nil)
 		}
-		disks[1].Observe(func(op devicetest.Op) {
-			if op.Err != nil {
-				time.Sleep(refusal)
-			}
-		})
+		refusals(disks[1], refusal)
 		c := start(2)
 		defer b.stopAll()
 		for i, r := uint64(2), b.record(); !r.Has(2); i, r = i+1, b.record() {
