@@ -130,6 +130,7 @@ type checker struct {
 	under   map[uint32]uint64 // mapped blocks below shared pages of maps
 	live    []uint32          // by segment
 	pages   []uint32
+	least   uint64  // checkWindow
 	prover  *prover // nil: stored blocks are not read
 	list    []suspect
 }
@@ -137,7 +138,7 @@ type checker struct {
 func newChecker(c checkStore, st *resting) *checker {
 	return &checker{core: c, st: st, r: &Report{ofKind: make(map[FindingKind]int)}, under: make(map[uint32]uint64),
 		parents: make([]uint32, st.ids), seen: make([]uint64, (st.ids+63)/64), live: make([]uint32, st.segs.Count()),
-		pages: make([]uint32, st.segs.Count())}
+		pages: make([]uint32, st.segs.Count()), least: checkWindow}
 }
 
 func (k *checker) all(ctx context.Context) error {

@@ -59,6 +59,7 @@ func (f falsified) check(t *testing.T) *Report {
 			f.rest(st)
 		}
 		k = newChecker(f, st)
+		k.least = 1 // many windows
 		return k.all(t.Context())
 	})
 	if err != nil {
@@ -112,6 +113,8 @@ func TestCheckFinds(t *testing.T) {
 		{word(leaf, 0), FoundStructure, "holds 511, counts 512"},
 		{word(leaf, 0), FoundCounter, "counts 1 references, 0 map entries name it"},
 		{word(leaf, 1<<30), FoundStructure, "which was never made"},
+		{falsified{page: leaf, content: word(leaf, 1<<30).content, rest: func(st *resting) { st.end = 1 << 31 }},
+			FoundStructure, "which has no entry"},
 		{word(leaf, uint64(unknownBlock)), FoundStructure, "of which nothing is known"},
 		{word(identities, 0), FoundStructure, "has no entry but 1 map entries name it"},
 		{falsified{page: identities, content: func(page []byte) { format.PutWord(page, 2, uint64(entries)) }},

@@ -13,7 +13,7 @@ const checkWindow = 16 << 20
 
 // identities compares the references of all identities with the maps, one window after the other.
 func (k *checker) identities(ctx context.Context) error {
-	limit := windowPages(k.core.identityPageCount(), checkWindow)
+	limit := windowPages(k.core.identityPageCount(), k.least)
 	for low := uint64(0); low != lastSlot; {
 		w := k.core.identityWindow(low, limit, 1)
 		refs, err := k.references(ctx, w)

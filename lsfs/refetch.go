@@ -124,13 +124,14 @@ func (k *refetcher) tellStuck(asked bool) {
 
 // empty attempts each block of some segments once, and moves their metadata.
 func (k *refetcher) empty(ctx context.Context, segments []uint32) error {
-	chosen, metadata := make([]bool, k.segs.Count()), false
+	chosen, blocks, metadata := make([]bool, k.segs.Count()), false, false
 	k.segs.Inspect(func() {
 		for _, n := range segments {
 			if d := k.segs.DiskOf(n); d != nil && !d.Lost() {
 				k.tried[n] = true
 			}
-			chosen[n], metadata = true, metadata || k.segs.At(n).Pages() > 0
+			seg := k.segs.At(n)
+			chosen[n], blocks, metadata = true, blocks || seg.Live() > 0, metadata || seg.Pages() > 0
 		}
 	})
 	in := func(segment uint32) bool { return int(segment) < len(chosen) && chosen[segment] }
@@ -138,6 +139,9 @@ func (k *refetcher) empty(ctx context.Context, segments []uint32) error {
 		if err := cmp.Or(k.store.rewriteMetadata(in), k.store.checkpoint()); err != nil {
 			return err
 		}
+	}
+	if !blocks {
+		return nil
 	}
 	return k.blocks(ctx, func(a format.Addr) bool { return a != 0 && in(a.Segment()) })
 }

@@ -58,7 +58,7 @@ func (c core) identityGroups() iter.Seq[uint64] {
 	}
 }
 
-// identitiesBelow returns the end of the last identity page that begins before slot end, or 0.
+// identitiesBelow lowers an end of slots until the last of them has a page, or to 0.
 func (s *state) identitiesBelow(end uint64) (uint64, error) {
 	for end > 0 {
 		s.mu.RLock()

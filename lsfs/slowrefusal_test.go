@@ -31,6 +31,18 @@ func (r *rig) refuseSlowly(s *Store, from format.Addr, pages int64) *atomic.Int6
 	return refused
 }
 
+const refusedBlocks = 10
+
+// newRefusing returns a pool whose blocks are all on bad sectors, and the number of refused reads.
+func newRefusing(t *testing.T) (*Store, *atomic.Int64) {
+	r := newRig(t, 1, 16<<20)
+	r.cfg.ScrubInterval = -1
+	s := r.start()
+	mustCreate(t, s, 1, refusedBlocks)
+	fillNoise(newClient(t, s), new(vol.Seq), refusedBlocks, 1)
+	return s, r.refuseSlowly(s, addrOf(t, s, 0), refusedBlocks)
+}
+
 // mustMostlyServe fails if the disk spends more than a tenth of the next hours on refusals, or if nothing is tried. It
 // calls work every half minute.
 func mustMostlyServe(t *testing.T, refused *atomic.Int64, work func()) {
@@ -48,15 +60,9 @@ func mustMostlyServe(t *testing.T, refused *atomic.Int64, work func()) {
 // TestLostBlocksLeaveTheDisk: lost blocks on bad sectors are tried again, but not all the time.
 func TestLostBlocksLeaveTheDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const blocks = 10
-		r := newRig(t, 1, 16<<20)
-		r.cfg.ScrubInterval = -1
-		s := r.start()
+		s, refused := newRefusing(t)
 		defer mustClose(t, s)
-		mustCreate(t, s, 1, blocks)
-		fillNoise(newClient(t, s), new(vol.Seq), blocks, 1)
-		refused := r.refuseSlowly(s, addrOf(t, s, 0), blocks)
-		if last := mustScrub(t, s); last.Lost != blocks {
+		if last := mustScrub(t, s); last.Lost != refusedBlocks {
 			t.Fatalf("%+v", last)
 		}
 		mustMostlyServe(t, refused, func() {})
@@ -117,18 +123,12 @@ func TestPageInBadStretch(t *testing.T) {
 // TestScrubRepairsBeforeItRests: refused reads make a scrub rest for long. The blocks are repaired before.
 func TestScrubRepairsBeforeItRests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const blocks = 10
-		r := newRig(t, 1, 16<<20)
-		r.cfg.ScrubInterval = -1
-		s := r.start()
+		s, _ := newRefusing(t)
 		defer mustClose(t, s)
-		mustCreate(t, s, 1, blocks)
-		fillNoise(newClient(t, s), new(vol.Seq), blocks, 1)
-		r.refuseSlowly(s, addrOf(t, s, 0), blocks)
 		s.setBlockDonor(noiseByPlace)
 		s.StartScrub(false)
-		time.Sleep(2 * blocks * refusal)
-		if n := s.Stats().Repairs; n != blocks {
+		time.Sleep(2 * refusedBlocks * refusal)
+		if n := s.Stats().Repairs; n != refusedBlocks {
 			t.Errorf("%d blocks are repaired", n)
 		}
 	})
