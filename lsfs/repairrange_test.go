@@ -14,6 +14,7 @@ import (
 func TestRepairRange(t *testing.T) {
 	const blocks, read, copyless = 40, 10, 25
 	r := newRig(t, 1, 16<<20)
+	r.cfg.ReadAhead = -1 // only the blocks that the test reads are in the cache
 	s := r.start()
 	defer mustClose(t, s)
 	v, c, seq := mustCreate(t, s, 1, 2*blocks), newClient(t, s), vol.Seq(0)

@@ -19,6 +19,8 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	// The first use makes the decoder that all stores share. In a synctest bubble its channel would be that test's.
+	_ = dedup.DecodeGroup(make([]byte, dedup.PackedBytes), make([]byte, 100))
 	lab.AtOnce(4, 2)
 	lab.NoLeaks(m)
 }
