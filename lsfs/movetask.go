@@ -12,8 +12,12 @@ func (s *Store) roomToMove(moves []move) error {
 	logged := 0
 	var lost *disks.Disk
 	for i := range moves {
-		logged += moves[i].logged()
-		if d := s.segs.DiskOf(moves[i].old.Segment()); d != nil && d.Lost() && moves[i].logged() > 0 {
+		n := moves[i].logged()
+		if n == 0 {
+			continue
+		}
+		logged += n
+		if d := s.segs.DiskOf(moves[i].old.Segment()); d != nil && d.Lost() {
 			lost = d
 		}
 	}

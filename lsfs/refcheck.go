@@ -75,10 +75,10 @@ func (k *refCheck) references(ctx context.Context) error {
 	return err
 }
 
-// prove checks the identities from slot at to the last one that exists now. right means that it has checked all of
-// them, and that no count was too low.
+// prove checks the identities from a slot to the present end. right means that it has checked all identities, and that
+// no count was too low.
 func (k *refCheck) prove(ctx context.Context, at uint64) (right bool, err error) {
-	low, whole, end := uint64(0), at == 0, roundUpTo(k.core.entriesEnd(), format.EntriesPerPage)
+	low, whole, end := uint64(0), at == 0, pageUp(k.core.entriesEnd())
 	k.blind = false
 	for first := true; at < end; first = false {
 		w := k.core.identityWindow(at, windowPages(k.core.identityPageCount(), k.least), 1)

@@ -12,10 +12,11 @@ import (
 	"github.com/twinsan/twinsan/lsfs/format"
 )
 
-// refetcher fetches blocks that the cleaner cannot move from other replicas: those of devices that were given up, and
-// those that stay behind in damaged segments. It reads only metadata here: the identities say which blocks these are,
-// the maps where they are. It leaves operations half of the time, and reports no block as lost. A device that is to be
-// emptied gets attempts until it is. Any other segment gets one, and is then left to the scrub.
+// refetcher empties bad segments, by fetching their blocks from other replicas. A segment is bad if its device was
+// given up, or if the cleaner cannot move all of its data. The refetcher reads only metadata here: the identities say
+// which blocks these are, the maps where they are. It leaves operations half of the time, and reports no block as lost.
+// A segment of a leaving device gets attempts until it is empty. Any other segment gets one, and then waits for a
+// scrub.
 type refetcher struct {
 	repairer
 	store   refetchStore

@@ -39,6 +39,10 @@ type repairer struct {
 	ops   int64 // for yield
 }
 
+func newRepairer(s *Store, donor Donor) repairer {
+	return repairer{core: core{s}, donor: donor, red: dedup.NewReducer(s.cfg.Key)}
+}
+
 // repairStore is what repairing blocks needs of the store.
 type repairStore interface {
 	entry(b BID, e *format.Entry, f func()) (alive bool, err error)

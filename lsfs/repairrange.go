@@ -24,7 +24,7 @@ func (v *Volume) RepairRange(ctx context.Context, start, end vol.BlockNo, donor 
 			unread.add(l, Place{v.id, no, 1})
 		}
 	}
-	k := repairer{core: core{s}, donor: donor, red: dedup.NewReducer(s.cfg.Key)}
+	k := newRepairer(s, donor)
 	list := unread.take()
 	k.replace(ctx, list)
 	for i := range list {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"sync/atomic"
 
-	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/catalogue"
 )
 
@@ -45,9 +44,7 @@ func (r *rooms) furnish(s *Store, c *Config) {
 	r.explaining = make(chan struct{}, 1)
 }
 
-func (r *rooms) repairer(s *Store) repairer {
-	return repairer{core: core{s}, donor: r.askDonor, red: dedup.NewReducer(s.cfg.Key)}
-}
+func (r *rooms) repairer(s *Store) repairer { return newRepairer(s, r.askDonor) }
 
 // askDonor is the Donor of SetDonor.
 func (r *rooms) askDonor(ctx context.Context, list []Wanted) {

@@ -55,7 +55,7 @@ func (k *blockScrub) close() {
 // blocks reads the stored blocks, in the order of identities, which is nearly that of the log. It stops at the present
 // end of the identities: hosts may add blocks faster than a pass reads them.
 func (k *blockScrub) blocks(ctx context.Context) error {
-	end, stored := roundUpTo(k.core.entriesEnd(), format.EntriesPerPage), k.core.storedBlocks()
+	end, stored := pageUp(k.core.entriesEnd()), k.core.storedBlocks()
 	for i := k.pass.next(); i < end; {
 		k.list = k.list[:0]
 		var unread error

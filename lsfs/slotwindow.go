@@ -11,8 +11,8 @@ import (
 // Slots of identity pages that have died are never used again (bid.go). So the range of slots grows with all that was
 // ever written, and in an old pool it is nearly empty. Time and RAM of a walk must go by the pages that exist.
 
-// identityPages yields the first slot of each identity page from a slot on. It reads only the pages above them, and
-// leaves out what is below an unreadable one. Such an error goes to *unread.
+// identityPages yields the first slot of each identity page from a slot on. It reads only inner pages of the tree.
+// If an inner page is unreadable, it skips that subtree and stores the error in *unread.
 func (s *state) identityPages(from uint64, unread *error) iter.Seq[uint64] {
 	return func(yield func(uint64) bool) {
 		failed := uint32(0)

@@ -166,7 +166,7 @@ func (j *chunkJob) keep() {
 	}
 }
 
-// readChanged fills dst with the contents that index names. It reads only those that are not kept.
+// readChanged fills dst with the contents that index names. It reads only the blocks missing from kept.
 func (j *chunkJob) readChanged(index []uint32, dst []dedup.Block) error {
 	changed := slices.DeleteFunc(slices.Clone(index), func(i uint32) bool {
 		b, ok := j.kept[i]

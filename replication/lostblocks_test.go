@@ -180,14 +180,7 @@ func TestLostBlocksCarried(t *testing.T) {
 	blocks := []int{256, 300, 700} // the first is the first of its chunk
 	flip := func(plain []byte) {
 		t.Helper()
-		page := make([]byte, blockSize)
-		for off := int64(0); off < disks[1].Size(); off += blockSize {
-			if disks[1].Peek(page, off); bytes.Equal(page[:64], plain[:64]) {
-				disks[1].FlipBit(off, 8*2000)
-				return
-			}
-		}
-		t.Fatal("the block is not on the disk")
+		disks[1].FlipBit(placeOn(t, disks[1], plain[:64]), 8*2000)
 	}
 	for i, no := range blocks {
 		copy(want[no*blockSize:], pattern(uint64(10+i), blockSize))

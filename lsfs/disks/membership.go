@@ -105,8 +105,8 @@ func (m *Membership) find(id ID) (*Disk, error) {
 	return nil, fmt.Errorf("%w %s is not in the pool", ErrDevice, id)
 }
 
-// Readable reads two pages far apart on a disk, and returns whether one of them could be read. That tells a disk with
-// bad sectors from one that reads nothing.
+// Readable reads two pages far apart on a disk, and returns whether either read succeeded. A disk with some bad sectors
+// passes this test; a disk that reads nothing fails it.
 func (m *Membership) Readable(id ID) bool {
 	d, err := m.find(id)
 	if err != nil {
