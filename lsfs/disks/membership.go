@@ -64,6 +64,11 @@ type Membership struct {
 	persist func(generation uint64, disks []Info) error
 
 	changing sync.Mutex // held during a change of the list; comes before all other locks
+
+	// An administrator may pull a disk as soon as it is listed as drained, or no longer listed. So Disks shows the end
+	// of a drain only when it is durable. Guarded by the store's lock.
+	emptied *Disk   // the superblocks do not know yet that it is empty; nil: none
+	before  []*Disk // the list that has it
 }
 
 // NewMembership returns the Membership of an open pool. open opens a new disk. persist records the list of disks
@@ -133,6 +138,9 @@ func (m *Membership) Disks() []Info {
 	m.segs.mu.RLock()
 	defer m.segs.mu.RUnlock()
 	disks := m.segs.Disks()
+	if m.emptied != nil {
+		disks = m.before
+	}
 	out := make([]Info, len(disks))
 	for i, d := range disks {
 		u := d.Usage()
@@ -151,6 +159,8 @@ func (m *Membership) Disks() []Info {
 		switch {
 		case failed && u.WriteErrors+u.FlushErrors > 0 || d.failed != nil:
 			x.State = Failed
+		case x.State == Drained && d == m.emptied:
+			x.State = Draining
 		case x.State == OK && (slowFlush < u.FlushLatency || slowRead < u.ReadLatency):
 			x.State = Slow
 		}
@@ -528,6 +538,7 @@ func (m *Membership) Emptied(d *Disk) bool {
 				return fmt.Errorf("%w %s is not empty", ErrDevice, d.Path())
 			}
 		}
+		m.emptied, m.before = d, m.segs.Disks()
 		if remove = d.state != format.MemberDraining; remove {
 			m.segs.part(d)
 			m.supers.generation++
@@ -539,6 +550,7 @@ func (m *Membership) Emptied(d *Disk) bool {
 	if err != nil {
 		return false
 	}
+	m.segs.Change(func() { m.emptied, m.before = nil, nil })
 	m.news.Info("device drained", "device", d.Path(), "id", d.ID.String())
 	m.news.Event("device-drained", fmt.Sprintf("device %s (%s) holds no data any more", d.Path(), d.ID))
 	if remove {

@@ -91,6 +91,34 @@ func TestMembership(t *testing.T) {
 	}
 }
 
+// TestEmptiedIsShownWhenDurable: a disk is pulled as soon as the list allows it, and the power fails. The pool opens.
+func TestEmptiedIsShownWhenDurable(t *testing.T) {
+	for _, remove := range []bool{false, true} {
+		m := machine{}
+		m.add("a", 30)
+		m.add("b", 10)
+		m.format(t, "a", "b")
+		p := m.start(t, "a", "b")
+		if err := p.members.Drain(t.Context(), p.disk("b").ID, remove); err != nil {
+			t.Fatal(err)
+		}
+		var pulled []machine
+		look := func(devicetest.Op) {
+			if state, listed := p.states()["b"]; !listed || state == Drained {
+				pulled = append(pulled, machine{"a": m["a"].Crash(devicetest.CrashOptions{})})
+			}
+		}
+		m["a"].Observe(look)
+		p.members.Emptied(p.disk("b"))
+		if look(devicetest.Op{}); len(pulled) == 0 {
+			t.Fatalf("the drain has not ended: %v", p.states())
+		}
+		for _, after := range pulled {
+			after.start(t, "a")
+		}
+	}
+}
+
 // TestMembershipFails: a new disk that fails at any of its first operations leaves the pool as it was.
 func TestMembershipFails(t *testing.T) {
 	for nth := 1; ; nth++ {
