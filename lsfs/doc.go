@@ -72,7 +72,7 @@
 //	scrub.go scrubpass.go        passes that verify all that is stored, and repair it; their phases:
 //	scrubpages.go refcheck.go scrubblocks.go scrubcommits.go scrubproof.go
 //	repairer.go repairwalk.go    finding intact copies of many damaged blocks, and their places. These come from:
-//	scrubrepair.go refetch.go repairrange.go  a scrub; the cleaner, or a device that was given up; a read
+//	scrubrepair.go refetch.go repairchosen.go  a scrub; the cleaner, or a device that was given up; a read
 //	explain.go                   what the bytes of a pool are used for
 //	check.go checkrefs.go rest.go dump.go  verifying all counters while operations wait; printing the store for people
 //	salvage.go adopt.go          beginning a pool anew with the blocks of the remaining devices

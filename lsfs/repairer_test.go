@@ -70,7 +70,7 @@ func TestRepairBesideUnreadableIdentities(t *testing.T) {
 	if err := errors.Join(s.checkpoint(), s.checkpoint()); err != nil {
 		t.Fatal(err)
 	}
-	n, err := v.RepairRange(t.Context(), 0, blocks, func(ctx context.Context, list []Wanted) {
+	n, err := v.RepairChosen(t.Context(), 0, adjacent(blocks), func(ctx context.Context, list []Wanted) {
 		oneByOne(noiseByPlace)(ctx, list)
 		s.mu.RLock()
 		_, page, _ := s.entryOf(1)

@@ -59,6 +59,11 @@ func (n *Snapshot) Repair(ctx context.Context, no vol.BlockNo, b dedup.Block) er
 	return n.content.Repair(ctx, no, b)
 }
 
+// RepairChosen is Volume.RepairChosen.
+func (n *Snapshot) RepairChosen(ctx context.Context, start vol.BlockNo, index []uint32, donor Donor) (int, error) {
+	return n.content.RepairChosen(ctx, start, index, donor)
+}
+
 // PinAt is Volume.PinAt.
 func (n *Snapshot) PinAt(no vol.BlockNo, fp *dedup.Fingerprint) (BID, bool) {
 	return n.content.PinAt(no, fp)

@@ -23,10 +23,7 @@ func (n *Node) ReadSnapshot(ctx context.Context, id vol.ID, start vol.BlockNo, d
 	if v == nil {
 		return ErrNoSnapshot
 	}
-	index := make([]uint32, len(dst)/blockSize)
-	for i := range index {
-		index[i] = uint32(i)
-	}
+	index := adjacent(len(dst) / blockSize)
 	blocks, stored := make([]dedup.Block, len(index)), make([]byte, len(dst))
 	var bad *badBlock
 	err := v.owner.mender.readIntact(ctx, s, start, index, blocks, stored,

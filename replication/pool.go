@@ -94,8 +94,8 @@ type Copy interface {
 	// Repair replaces a damaged block by an intact copy from another replica. lsfs.ErrNoSpace: there is
 	// no room to store it, but the next read finds it in memory.
 	Repair(ctx context.Context, block vol.BlockNo, intact dedup.Block) error
-	// RepairRange is Repair for all blocks of [start, end) that are not known to be intact, as far as donor has them.
-	RepairRange(ctx context.Context, start, end vol.BlockNo, donor lsfs.Donor) (replaced int, err error)
+	// RepairChosen is Repair for the blocks start+index[k] that are not known to be intact, as far as donor has them.
+	RepairChosen(ctx context.Context, start vol.BlockNo, index []uint32, donor lsfs.Donor) (replaced int, err error)
 	// PinAt pins the block at a place, as Pin does, if it has this fingerprint.
 	PinAt(block vol.BlockNo, fp *dedup.Fingerprint) (lsfs.BID, bool)
 	// GiveUp marks a damaged block that no other replica has: no write refers to it any more. again:
@@ -135,6 +135,7 @@ type SnapshotCopy interface {
 	ChangedChunks(ctx context.Context, since vol.Seq) ([]uint32, error)
 	ChunkVersions(ctx context.Context, first uint32, dst []vol.Seq) error
 	Repair(ctx context.Context, block vol.BlockNo, intact dedup.Block) error
+	RepairChosen(ctx context.Context, start vol.BlockNo, index []uint32, donor lsfs.Donor) (replaced int, err error)
 	PinAt(block vol.BlockNo, fp *dedup.Fingerprint) (lsfs.BID, bool)
 	GiveUp(ctx context.Context, block vol.BlockNo, fp dedup.Fingerprint) (again bool, err error)
 }
@@ -202,6 +203,7 @@ type chunkSource interface {
 	ReadChosen(ctx context.Context, start vol.BlockNo, index []uint32, dst []dedup.Block, buf []byte) error
 	ChunkVersions(ctx context.Context, first uint32, dst []vol.Seq) error
 	Repair(ctx context.Context, block vol.BlockNo, intact dedup.Block) error
+	RepairChosen(ctx context.Context, start vol.BlockNo, index []uint32, donor lsfs.Donor) (replaced int, err error)
 	GiveUp(ctx context.Context, block vol.BlockNo, fp dedup.Fingerprint) (again bool, err error)
 }
 

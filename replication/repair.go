@@ -3,7 +3,6 @@ package replication
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/twinsan/twinsan/dedup"
@@ -41,7 +40,7 @@ func (m *mender) fetch(off uint64, dst []byte) error {
 		if (attempt > 0 || bad.Refused() && next+1 < end) && next <= bad.Block {
 			start := bad.Block - min(bad.Block-next, wire.ChunkBlocks-1)
 			next = min(end, bad.Block+wire.ChunkBlocks)
-			if m.repairRange(c, start, next) {
+			if m.repairChosen(c, start, adjacent(int(next-start))) {
 				continue
 			}
 		}
@@ -84,19 +83,29 @@ func (m *mender) repair(c chunkSource, bad *lsfs.CorruptError) error {
 	return err
 }
 
-// repairRange replaces the blocks of a range that could not be read, and returns whether it has replaced any. The
-// others are left to repair.
-func (m *mender) repairRange(c Copy, start, end vol.BlockNo) bool {
-	n, err := c.RepairRange(m.ctx, start, end, func(ctx context.Context, list []lsfs.Wanted) {
+// repairChosen replaces blocks that could not be read together, and returns whether it has replaced any. The others
+// are left to repair.
+func (m *mender) repairChosen(c chunkSource, start vol.BlockNo, index []uint32) bool {
+	first, last := start+vol.BlockNo(index[0]), start+vol.BlockNo(index[len(index)-1])
+	n, err := c.RepairChosen(m.ctx, start, index, func(ctx context.Context, list []lsfs.Wanted) {
 		fetchWanted(m.otherReplicas(), list, ctx.Done())
 	})
 	if err != nil {
-		m.log.Warn("damaged blocks cannot be repaired together", "block", start, "err", err)
+		m.log.Warn("damaged blocks cannot be repaired together", "block", first, "err", err)
 	} else if n > 0 {
 		m.tell(levelWarn, "block-repaired", "a read met damage between blocks %d and %d; %d blocks there were "+
-			"replaced by the intact copies of other nodes", start, end-1, n)
+			"replaced by the intact copies of other nodes", first, last, n)
 	}
 	return n > 0
+}
+
+// adjacent returns the index of n blocks side by side.
+func adjacent(n int) []uint32 {
+	index := make([]uint32, n)
+	for i := range index {
+		index[i] = uint32(i)
+	}
+	return index
 }
 
 // otherReplicas returns the links to the other replicas that are in reach.
@@ -107,35 +116,6 @@ func (m *mender) otherReplicas() (links []*link.Link) {
 		}
 	}
 	return links
-}
-
-// readIntact reads the stored form of chosen blocks, and repairs damaged ones from another replica. If no replica has a
-// block, and lost allows it, the block becomes a lost one (Y8); else the error is a *badBlock.
-func (m *mender) readIntact(ctx context.Context, c chunkSource, start vol.BlockNo, index []uint32, dst []dedup.Block,
-	buf []byte, lost func(bad *lsfs.CorruptError) bool) error {
-	for attempt := 0; ; attempt++ {
-		err := c.ReadChosen(ctx, start, index, dst, buf)
-		var bad *lsfs.CorruptError
-		if err == nil || !errors.As(err, &bad) || bad.Fingerprint == (dedup.Fingerprint{}) || attempt == 2*len(dst) {
-			return err
-		}
-		if err = m.repair(c, bad); err == nil {
-			continue
-		}
-		k, found := slices.BinarySearch(index, uint32(bad.Block-start))
-		var intact *unstored
-		if found && errors.As(err, &intact) {
-			dst[k] = intact.block
-		} else if !found || !lost(bad) {
-			return fmt.Errorf("%w: %w", &badBlock{bad.Block}, err)
-		} else {
-			dst[k] = dedup.LostBlock(bad.Fingerprint)
-		}
-		if err := m.readIntact(ctx, c, start, index[:k], dst[:k], buf, lost); err != nil {
-			return err
-		}
-		return m.readIntact(ctx, c, start, index[k+1:], dst[k+1:], buf[(k+1)*blockSize:], lost)
-	}
 }
 
 // unstored is the error for an intact copy of a damaged block that finds no room in this node's pool. A

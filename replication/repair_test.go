@@ -96,6 +96,31 @@ func TestReadOfBadStretch(t *testing.T) {
 	}
 }
 
+// TestExportOfBadStretch: a reader of a snapshot does not keep the disk busy with one refused read for each sector.
+func TestExportOfBadStretch(t *testing.T) {
+	t.Parallel()
+	const size, snapshot = 1 << 20, 10
+	b := newBench(t)
+	disks, start, _ := b.onDisks(2)
+	a, _ := b.pairBy(start, size)
+	want := pattern(1, size)
+	a.write(t, 0, want)
+	if err := a.Volume(1).TakeSnapshot(t.Context(), snapshot); err != nil {
+		t.Fatal(err)
+	}
+	a.write(t, 0, pattern(2, size))
+	at := placeOn(t, disks[1], want[5*blockSize:][:blockSize])
+	disks[1].FailRange(devicetest.Read, at, at+20*blockSize, nil)
+	refused := refusals(disks[1], 0)
+	got := make([]byte, size)
+	if err := a.ReadSnapshot(t.Context(), snapshot, 0, got); err != nil || !bytes.Equal(got, want) {
+		t.Errorf("the read of the snapshot: %v", err)
+	}
+	if n := refused.Load(); n == 0 || n > 2 {
+		t.Errorf("%d reads were refused", n)
+	}
+}
+
 // TestResyncOverSlowBadSectors: the only copy has bad sectors, and its disk takes longer to refuse a read of them than
 // a resync may lock a range. A host keeps writing to the same chunk. The second copy comes in sync, and the host never
 // waits for the disk.
@@ -115,7 +140,7 @@ func TestResyncOverSlowBadSectors(t *testing.T) {
 			at := placeOn(t, disks[1], want[no*blockSize:][:blockSize])
 			disks[1].FailRange(devicetest.Read, at, at+blockSize, nil)
 		}
-		refusals(disks[1], refusal)
+		refused := refusals(disks[1], refusal)
 		c := start(2)
 		defer b.stopAll()
 		for i, r := uint64(2), b.record(); !r.Has(2); i, r = i+1, b.record() {
@@ -126,6 +151,9 @@ func TestResyncOverSlowBadSectors(t *testing.T) {
 				t.Fatalf("write %d took %v, and the resync is not done", i, took)
 			}
 			time.Sleep(time.Second)
+		}
+		if n := refused.Load(); n > bad+1 {
+			t.Errorf("%d reads were refused for %d bad sectors", n, bad)
 		}
 		got := make([]byte, blockSize)
 		for no := range uint64(size / blockSize) {

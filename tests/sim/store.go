@@ -580,10 +580,12 @@ func (c *localCopy) Repair(ctx context.Context, no vol.BlockNo, b dedup.Block) e
 	})
 }
 
-func (c *localCopy) RepairRange(ctx context.Context, start, end vol.BlockNo, donor lsfs.Donor) (n int, err error) {
+func (c *localCopy) RepairChosen(ctx context.Context, start vol.BlockNo, index []uint32, donor lsfs.Donor) (n int,
+	err error) {
 	var list []lsfs.Wanted
 	if err := c.with(func(v *diskVolume) error {
-		for no := start; no < end; no++ {
+		for _, i := range index {
+			no := start + vol.BlockNo(i)
 			if x := v.at[no]; x != nil && x.rotten {
 				at := lsfs.Place{Volume: c.id, Start: no, Blocks: 1}
 				list = append(list, lsfs.Wanted{Fingerprint: x.fp, Places: []lsfs.Place{at}})

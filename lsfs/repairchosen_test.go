@@ -9,9 +9,17 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// TestRepairRange: blocks that were read are left alone, a shared block is replaced once, and a block without a copy
+// adjacent is the index of n blocks side by side.
+func adjacent(n uint32) (index []uint32) {
+	for i := range n {
+		index = append(index, i)
+	}
+	return index
+}
+
+// TestRepairChosen: blocks that were read are left alone, a shared block is replaced once, and a block without a copy
 // does not hinder the others.
-func TestRepairRange(t *testing.T) {
+func TestRepairChosen(t *testing.T) {
 	const blocks, read, copyless = 40, 10, 25
 	r := newRig(t, 1, 16<<20)
 	r.cfg.ReadAhead = -1 // only the blocks that the test reads are in the cache
@@ -26,7 +34,7 @@ func TestRepairRange(t *testing.T) {
 			r.disks["disk0"].FlipBit(off, 3)
 		}
 	}
-	n, err := v.RepairRange(t.Context(), 0, 2*blocks,
+	n, err := v.RepairChosen(t.Context(), 0, adjacent(2*blocks),
 		oneByOne(func(ctx context.Context, fp dedup.Fingerprint, places []Place) (dedup.Block, error) {
 			if places[0].Start == copyless {
 				return dedup.Block{}, ErrNotFound
@@ -40,9 +48,9 @@ func TestRepairRange(t *testing.T) {
 	mustCheck(t, s)
 }
 
-// TestRepairRangeWithoutRoom: each range can be read after its repair, and overwriting keeps its room, although each
+// TestRepairChosenWithoutRoom: each range can be read after its repair, and overwriting keeps its room, although each
 // range begins with a block of the device that is still there.
-func TestRepairRangeWithoutRoom(t *testing.T) {
+func TestRepairChosenWithoutRoom(t *testing.T) {
 	oneClient(t)
 	t.Parallel()
 	const each = 20
@@ -53,7 +61,7 @@ func TestRepairRangeWithoutRoom(t *testing.T) {
 	donor := oneByOne(byPlaceOnly(func(_ vol.ID, no uint64) []byte { return noise(o.content[no]) }))
 	v, got := o.s.Volume(1), make([]byte, dedup.BlockSize)
 	for start := vol.BlockNo(0); start < overfullBlocks; start += each {
-		if _, err := v.RepairRange(t.Context(), start, start+each, donor); err != nil {
+		if _, err := v.RepairChosen(t.Context(), start, adjacent(each), donor); err != nil {
 			t.Fatal(err)
 		}
 		for no := uint64(start); no < uint64(start)+each; no++ {
