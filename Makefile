@@ -8,6 +8,8 @@ SHELL := /bin/bash
 GO       ?= go
 # One setting for all builds, or the compiler does its work twice. The race detector alone needs cgo.
 export CGO_ENABLED := 0
+# Builds make no data for debuggers, and "go test" leaves "go vet" to "make lint": both go through every library.
+export GOFLAGS := $(sort $(shell $(GO) env GOFLAGS 2>/dev/null) -gcflags=all=-dwarf=false -vet=off)
 VERSION  ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
 LDFLAGS  := -s -w -X github.com/twinsan/twinsan/server.Version=$(VERSION)
 PACKAGES := ./...
@@ -18,6 +20,7 @@ IMAGE_MIB ?= 1100
 ABSENCE   ?= 60s
 LOCKS     ?= 1000000
 COPY_MIB  ?= 4096
+STORM_MIB ?= 256
 # The release that an upgrade begins with.
 BEFORE    ?= 304aa54
 FUZZTIME  ?= 10s
@@ -43,7 +46,7 @@ UNIT_PACKAGES    := $(PACKAGES)
 # Prompt packages with tests that the race detector leaves out (lab.Race).
 TWICE_PACKAGES   := ./backup ./server/iscsi
 
-.PHONY: help build demo test lint format vulnerabilities unit race fuzz sim sim-short sim-test sim-race sim-hours mutants beside e2e e2e-short e2e-upgrade conformance guest screenshots kills crash models rot bench bench-ha bench-space bench-open bench-budget bench-64t bench-snapshots bench-writes bench-backups bench-corpus soak package package-test manuals install gen clean FORCE
+.PHONY: help build demo test lint format vulnerabilities unit race fuzz sim sim-short sim-test sim-race sim-hours mutants beside e2e e2e-tools e2e-short e2e-upgrade conformance guest screenshots kills crash models rot bench bench-ha bench-space bench-open bench-budget bench-64t bench-snapshots bench-writes bench-backups bench-corpus soak package package-test manuals install gen clean FORCE
 
 ## build: the one binary, bin/twinsan
 build: bin/twinsan
@@ -56,6 +59,9 @@ bin/twinsan: FORCE
 bin/twinsan-checked: FORCE
 	$(GO) build -tags invariants -o $@ ./cmd/twinsan
 
+bin/again: FORCE
+	$(GO) build -o $@ ./tests/again
+
 ## demo: two nodes and a witness on this machine, and a tour; EXIT=1 ends it
 demo:
 	tests/install.sh demo
@@ -66,23 +72,27 @@ demo:
 # Each test runs once, under the race detector where goroutines share memory. Those of prompt packages wait more than
 # they work, so many run side by side. The store's run twice: the detector makes its seeds slow, so it gets fewer.
 test:
-	tests/install.sh e2e
-	$(MAKE) --no-print-directory format
+	$(MAKE) --no-print-directory -j 2 e2e-tools format bin/twinsan-checked
 	$(MAKE) --no-print-directory unit UNIT_PACKAGES="$$(comm -23 <($(GO) list ./... | sort) <($(GO) list $(RACE_PACKAGES) | sort) | xargs) $(TWICE_PACKAGES)"
 	$(MAKE) --no-print-directory race RACE_PACKAGES='$(PROMPT_PACKAGES)' RACE_FLAGS='-tags invariants -parallel 6'
 	$(MAKE) --no-print-directory -j 2 e2e-short beside
 
+e2e-tools:
+	tests/install.sh e2e
+
 # End-to-end tests often wait for their nodes. The rest of "make test" runs meanwhile, on processor time that they leave.
+# The simulator comes last, because it alone keeps all processors busy to its end.
 beside:
 	chrt --idle 0 $(MAKE) --no-print-directory lint
-	chrt --idle 0 $(MAKE) --no-print-directory sim-short
-	chrt --idle 0 $(MAKE) --no-print-directory mutants
 	chrt --idle 0 $(MAKE) --no-print-directory unit UNIT_PACKAGES='$(PATIENT_PACKAGES)'
 	chrt --idle 0 $(MAKE) --no-print-directory race RACE_PACKAGES='$(PATIENT_PACKAGES)'
+	chrt --idle 0 $(MAKE) --no-print-directory mutants
+	chrt --idle 0 $(MAKE) --no-print-directory sim-short
 
 ## lint: gofmt, 120 columns, go vet, staticcheck, allowed imports; warnings are errors
 lint: format
 	$(GO) vet -tags invariants,e2e $(PACKAGES)
+	$(GO) vet -tags invariants,simruntime ./tests/sim/...
 	$(GO) tool staticcheck -tags invariants,e2e $(PACKAGES)
 	$(GO) test ./tests/edges
 
@@ -158,7 +168,7 @@ e2e-short: bin/twinsan-checked
 e2e:
 	tests/install.sh e2e
 	$(MAKE) --no-print-directory bin/twinsan
-	tests/e2e.sh 4h -bin $(CURDIR)/bin/twinsan -test.run '$(RUN)' -rounds $(ROUNDS) -image-mib $(IMAGE_MIB) -absence $(ABSENCE) -conformance . -locks $(LOCKS) -copy-mib $(COPY_MIB) -changes $(CHANGES)
+	tests/e2e.sh 4h -bin $(CURDIR)/bin/twinsan -test.run '$(RUN)' -rounds $(ROUNDS) -image-mib $(IMAGE_MIB) -absence $(ABSENCE) -conformance . -locks $(LOCKS) -copy-mib $(COPY_MIB) -storm-mib $(STORM_MIB) -changes $(CHANGES)
 
 ## e2e-upgrade: from the version of commit BEFORE to this one, node by node under load, and back
 e2e-upgrade:

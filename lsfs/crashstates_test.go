@@ -72,6 +72,7 @@ func (x *explored) met(s *Store) {
 //
 // A seed names a lane and gives the same states each time: -lsfs.seed=N.
 func TestCrashStates(t *testing.T) {
+	oneClient(t)
 	t.Parallel()
 	want := *crashStates
 	if want == 0 {

@@ -162,6 +162,7 @@ func (e *edge) halvePages() {
 // overwritten at random, nearly all pages of metadata change between two checkpoints. Space for
 // a checkpoint is always left: one that finds none stops the store.
 func TestCheckpointFits(t *testing.T) {
+	oneClient(t)
 	t.Parallel()
 	rounds := 400
 	if brief() {

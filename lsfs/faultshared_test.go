@@ -138,6 +138,7 @@ func TestSnapshotPagesAreReadTogether(t *testing.T) {
 // TestBatchEndsWithItsPages: writes whose pages do not fit the frames together go into several commits. None of them
 // reads its pages by itself.
 func TestBatchEndsWithItsPages(t *testing.T) {
+	oneClient(t)
 	synctest.Test(t, func(t *testing.T) {
 		x := newSnapped(t, 160, 2048, false)
 		defer mustClose(t, x.s)

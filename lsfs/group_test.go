@@ -561,6 +561,7 @@ func TestGroupReadAllocatesNothing(t *testing.T) {
 // TestRaiseRoot: a pool with the oldest root version can be opened by programs that know no groups, so it gets none.
 // After RaiseRoot it gets groups as soon as both roots on disk have the new version. There is no way back.
 func TestRaiseRoot(t *testing.T) {
+	oneClient(t)
 	r := newRig(t, 1, 48<<20)
 	r.opts = func(c *Config) { c.RootVersion = format.OldestRootVersion }
 	r.configure()

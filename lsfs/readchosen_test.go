@@ -15,6 +15,7 @@ import (
 // TestReadChosen: some blocks of a chunk, read at once, are what they are one by one;
 // holes, and what is stored compressed, among them.
 func TestReadChosen(t *testing.T) {
+	oneClient(t)
 	r := newRig(t, 1, 64<<20)
 	s := r.start()
 	mustCreate(t, s, 1, 1000)

@@ -54,6 +54,7 @@ func cleanAll(tb testing.TB, s *Store) {
 // TestRecompressWaits: while writes wait for the cleaner, it moves blocks as they are. It compresses them anew when
 // there is room again.
 func TestRecompressWaits(t *testing.T) {
+	oneClient(t)
 	const blocks = 1000
 	r := newRig(t, 1, 48<<20)
 	r.opts = func(c *Config) { c.ScrubInterval = -1 }
@@ -104,6 +105,7 @@ func TestRecompressWaits(t *testing.T) {
 // TestRecompressGivesWay: while hosts are busy the cleaner moves blocks as they are, however often, and leaves them to
 // be packed when they have become cold.
 func TestRecompressGivesWay(t *testing.T) {
+	oneClient(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const blocks = 4000
@@ -134,6 +136,7 @@ func TestRecompressGivesWay(t *testing.T) {
 // TestRecompress: blocks that are moved a second time are stored with zstd where that wins, and read
 // as before, by clients, by scrub, by check, and after a start; to other nodes they go with s2.
 func TestRecompress(t *testing.T) {
+	oneClient(t)
 	t.Parallel()
 	ctx := context.Background()
 	r := newRig(t, 1, 48<<20)

@@ -17,6 +17,7 @@ import (
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
 	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/lsfs/format"
+	"github.com/twinsan/twinsan/tests/lab"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -44,9 +45,7 @@ func rotBlock(n uint64) []byte {
 	if n%4 != 0 {
 		end = int(n*911) % len(b) &^ 7
 	}
-	for i := 0; i < end; i += 8 {
-		binary.LittleEndian.PutUint64(b[i:], rng.Uint64())
-	}
+	lab.Fill(rng, b[:end])
 	binary.LittleEndian.PutUint64(b[4000:], n)
 	return b
 }

@@ -224,6 +224,7 @@ func TestScrubCorrectsCounters(t *testing.T) {
 // TestScrubAfterPowerCut cuts the power while checkpoints are written. Their half-written commits in segments that
 // hold older pages are no damage.
 func TestScrubAfterPowerCut(t *testing.T) {
+	oneClient(t)
 	t.Parallel()
 	r := newRig(t, 3, 24<<20)
 	r.cfg.ScrubInterval = -1
@@ -834,6 +835,7 @@ func TestHaltedToTheEnd(t *testing.T) {
 
 // TestHaltedForLong: more identities lost their last reference while nothing was given back than one look reports.
 func TestHaltedForLong(t *testing.T) {
+	oneClient(t)
 	t.Parallel()
 	r := newRig(t, 1, 160<<20)
 	r.cfg.ScrubInterval = -1

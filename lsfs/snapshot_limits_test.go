@@ -303,6 +303,7 @@ func TestSnapshotRefuses(t *testing.T) {
 // TestSnapshotFullPool fills a pool whose volume has snapshots: an admitted write is never refused,
 // and deleting snapshots makes room again.
 func TestSnapshotFullPool(t *testing.T) {
+	oneClient(t)
 	t.Parallel()
 	ctx := context.Background()
 	r := newRig(t, 1, 16<<20)
@@ -366,6 +367,7 @@ func TestSnapshotFullPool(t *testing.T) {
 // clone of it costs more than a record, and the content from before the rollback is given back,
 // with the pages that it shares.
 func TestRollbackIsCheap(t *testing.T) {
+	oneClient(t)
 	ctx := context.Background()
 	const blocks = 1 << 30 / dedup.BlockSize
 	r := newRig(t, 1, 64<<20)

@@ -214,10 +214,7 @@ func mustCreate(tb testing.TB, s *Store, id vol.ID, blocks uint64) *Volume {
 // pattern fills a block that compresses by about half and is told apart by n.
 func pattern(n uint64) []byte {
 	b := make([]byte, dedup.BlockSize)
-	rng := rand.New(rand.NewPCG(n, 99))
-	for i := 0; i < len(b)/2; i += 8 {
-		binary.LittleEndian.PutUint64(b[i:], rng.Uint64())
-	}
+	lab.Fill(rand.New(rand.NewPCG(n, 99)), b[:len(b)/2])
 	binary.LittleEndian.PutUint64(b[4000:], n)
 	return b
 }
@@ -225,10 +222,7 @@ func pattern(n uint64) []byte {
 // noise is a block that does not compress.
 func noise(n uint64) []byte {
 	b := make([]byte, dedup.BlockSize)
-	rng := rand.New(rand.NewPCG(n, 98))
-	for i := 0; i < len(b); i += 8 {
-		binary.LittleEndian.PutUint64(b[i:], rng.Uint64())
-	}
+	lab.Fill(rand.New(rand.NewPCG(n, 98)), b)
 	return b
 }
 

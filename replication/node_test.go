@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -719,12 +718,9 @@ func (b *bench) compared(id vol.ID) bool {
 }
 
 func pattern(seed uint64, size int) []byte {
-	r := rand.New(rand.NewPCG(seed, 3))
-	p := make([]byte, (size+7)&^7)
-	for i := 0; i < size; i += 8 {
-		binary.LittleEndian.PutUint64(p[i:], r.Uint64())
-	}
-	return p[:size:size]
+	p := make([]byte, size)
+	lab.Fill(rand.New(rand.NewPCG(seed, 3)), p)
+	return p
 }
 
 // TestTakeOverAndReturn: the owner dies, the other takes over with everything

@@ -16,11 +16,12 @@ import (
 // drive lets a resync send as fast as the throttle allows for a while, while commands take the time that latency
 // returns for the rate, and returns the bytes a second of the last second.
 func drive(t *throttle, at *Instant, d time.Duration, link float64, latency func(rate float64) time.Duration) float64 {
+	const piece = 256 << 10
 	last, sent := 0.0, 0.0
 	for end, next := at.After(d), at.After(time.Second); *at < end; *at += Instant(time.Millisecond) {
-		for n := 0.0; n < link/1000 && t.delay(*at) == 0; n += 64 << 10 {
-			t.charge(64 << 10)
-			sent += 64 << 10
+		for n := 0.0; n < link/1000 && t.delay(*at) == 0; n += piece {
+			t.charge(piece)
+			sent += piece
 		}
 		if *at%Instant(100*time.Millisecond) == 0 && latency != nil {
 			t.mu.Lock()

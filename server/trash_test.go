@@ -14,6 +14,7 @@ import (
 	"github.com/twinsan/twinsan/replication"
 	"github.com/twinsan/twinsan/server/cluster"
 	"github.com/twinsan/twinsan/server/status"
+	testlab "github.com/twinsan/twinsan/tests/lab"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -213,7 +214,7 @@ func TestDeletedMakeRoom(t *testing.T) {
 	ctx := t.Context()
 	l, _, n := solo(t)
 	usable := bytesOf(n.store.Room().Usable)
-	src := rand.NewChaCha8([32]byte{1})
+	src := rand.New(rand.NewPCG(1, 1))
 	block := make([]byte, 1<<20)
 	fill := func(name string, percent uint64, meanwhile func()) vol.ID {
 		t.Helper()
@@ -224,7 +225,7 @@ func TestDeletedMakeRoom(t *testing.T) {
 		l.awaitVolume(n, name, status.VolumeOnline, "a")
 		for off := uint64(0); off < usable*percent/100; off += uint64(len(block)) {
 			meanwhile()
-			_, _ = src.Read(block)
+			testlab.Fill(src, block)
 			volumeIO(t, n, v.ID, replication.OpWrite, off, block)
 		}
 		return v.ID

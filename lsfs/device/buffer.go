@@ -25,6 +25,7 @@ func mapped(n int) int {
 // there is no memory, and when n is not positive.
 func AlignedBuffer(n int) []byte {
 	if b := recycled.take(mapped(n)); b != nil {
+		clear(b[:n])
 		return b[:n:n]
 	}
 	b, err := unix.Mmap(-1, 0, mapped(n), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANON)
@@ -76,16 +77,14 @@ const recycledMax, recycledBytes = 16, 256 << 20
 
 func (r *recycler) take(n int) []byte {
 	r.mu.Lock()
+	defer r.mu.Unlock()
 	list := r.free[n]
 	if len(list) == 0 {
-		r.mu.Unlock()
 		return nil
 	}
 	b := list[len(list)-1]
 	r.free[n] = list[:len(list)-1]
 	r.bytes -= n
-	r.mu.Unlock()
-	clear(b)
 	return b
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/twinsan/twinsan/replication"
+	"github.com/twinsan/twinsan/tests/lab"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -69,10 +70,8 @@ func (m *memory) Submit(r *replication.Request) {
 }
 
 func noise(n int) []byte {
-	random, b := rand.New(rand.NewPCG(1, 1)), make([]byte, n)
-	for i := range b {
-		b[i] = byte(random.Uint32())
-	}
+	b := make([]byte, n)
+	lab.Fill(rand.New(rand.NewPCG(1, 1)), b)
 	return b
 }
 

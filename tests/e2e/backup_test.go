@@ -34,12 +34,7 @@ func TestBackup(t *testing.T) {
 	const size = 512
 	r := up(t, lab.Options{DeviceSize: "4G", Volumes: []string{"other:64M"}})
 	content := make([]byte, size*mib)
-	for i := 0; i < len(content)*3/4; i += 8 { // the rest is zeros
-		v := r.rand.Uint64()
-		for j := range 8 {
-			content[i+j] = byte(v >> (8 * j))
-		}
-	}
+	lab.Fill(r.rand, content[:len(content)*3/4]) // the rest is zeros
 	file := filepath.Join(r.dir, "first.img")
 	r.must(os.WriteFile(file, content, 0o600), "write the image")
 	r.cli("volume", "import", "data", file)

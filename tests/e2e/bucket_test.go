@@ -32,9 +32,7 @@ func TestBucket(t *testing.T) {
 		return path
 	}
 	content := make([]byte, 64*mib)
-	for i := range content[:40*mib] {
-		content[i] = byte(r.rand.Uint32())
-	}
+	lab.Fill(r.rand, content[:40*mib])
 	r.cli("volume", "import", "data", write("data.img", content))
 	access := []string{"--access-key", backuptest.AccessKey, "--secret-key-file",
 		write("secret", []byte(backuptest.SecretKey)), "--ca",

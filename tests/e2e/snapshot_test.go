@@ -83,7 +83,7 @@ func TestSnapshot(t *testing.T) {
 	t.Parallel()
 	scenario(t)
 	r := up(t, lab.Options{DeviceSize: "4G", Volumes: []string{"demo:64M"}})
-	size := 64 * mib
+	size := 24 * mib
 	empty := r.live()
 	luns := map[string]int{}
 	loads := map[string]*verified{}

@@ -22,12 +22,7 @@ func TestRestoreForUse(t *testing.T) {
 	const size = 512
 	r := up(t, lab.Options{DeviceSize: "4G", Volumes: []string{"other:64M"}})
 	want := make([]byte, size*mib)
-	for i := 0; i < len(want)*7/8; i += 8 { // the rest is zeros
-		v := r.rand.Uint64()
-		for j := range 8 {
-			want[i+j] = byte(v >> (8 * j))
-		}
-	}
+	lab.Fill(r.rand, want[:len(want)*7/8]) // the rest is zeros
 	file := filepath.Join(r.dir, "first.img")
 	r.must(os.WriteFile(file, want, 0o600), "write the image")
 	r.cli("volume", "import", "data", file)

@@ -2,19 +2,18 @@ package initiator
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"io"
 	"math/rand/v2"
 	"reflect"
 	"testing"
+
+	"github.com/twinsan/twinsan/tests/lab"
 )
 
 func fill(n int, seed uint64) []byte {
 	b := make([]byte, n)
-	var key [32]byte
-	binary.LittleEndian.PutUint64(key[:], seed)
-	rand.NewChaCha8(key).Read(b)
+	lab.Fill(rand.New(rand.NewPCG(seed, 1)), b)
 	return b
 }
 

@@ -3,7 +3,6 @@ package initiator_test
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -15,6 +14,7 @@ import (
 	"github.com/twinsan/twinsan/server/scsi"
 	"github.com/twinsan/twinsan/server/scsi/memlu"
 	"github.com/twinsan/twinsan/tests/initiator"
+	testlab "github.com/twinsan/twinsan/tests/lab"
 )
 
 const (
@@ -140,9 +140,7 @@ func sense(r *initiator.Result) string {
 
 func fill(n int, seed uint64) []byte {
 	b := make([]byte, n)
-	var key [32]byte
-	binary.LittleEndian.PutUint64(key[:], seed)
-	rand.NewChaCha8(key).Read(b)
+	testlab.Fill(rand.New(rand.NewPCG(seed, 1)), b)
 	return b
 }
 
