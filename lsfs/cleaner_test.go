@@ -112,7 +112,7 @@ func TestDrainAroundUnreadablePage(t *testing.T) {
 	}
 	r.disks[d.Path()].FailRange(devicetest.Read, off, off+format.PageSize, nil)
 	id := deviceAt(t, s, d.Path()).ID
-	if err := s.DrainDevice(t.Context(), id, false); err != nil {
+	if err := s.DrainDevice(t.Context(), id); err != nil {
 		t.Fatal(err)
 	}
 	waitDrained(t, s, id)

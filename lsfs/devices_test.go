@@ -108,6 +108,22 @@ func waitDrained(tb testing.TB, s *Store, id disks.ID) {
 	})
 }
 
+// mustTakeOut drains devices, all at once, and removes them.
+func mustTakeOut(tb testing.TB, s *Store, ids ...disks.ID) {
+	tb.Helper()
+	for _, id := range ids {
+		if err := s.DrainDevice(tb.Context(), id); err != nil {
+			tb.Fatal(err)
+		}
+	}
+	for _, id := range ids {
+		waitDrained(tb, s, id)
+		if err := s.RemoveDevice(tb.Context(), id); err != nil {
+			tb.Fatal(err)
+		}
+	}
+}
+
 func waitGone(tb testing.TB, s *Store, id disks.ID) {
 	tb.Helper()
 	waitDevices(tb, s, "gone", func(all []disks.Info) bool {
@@ -155,7 +171,7 @@ func TestDeviceLife(t *testing.T) {
 	}
 	step()
 	first := deviceAt(t, s, "disk0")
-	if err := s.DrainDevice(ctx, first.ID, false); err != nil {
+	if err := s.DrainDevice(ctx, first.ID); err != nil {
 		t.Fatal(err)
 	}
 	if err := s.RemoveDevice(ctx, first.ID); !errors.Is(err, disks.ErrDevice) &&
@@ -175,7 +191,7 @@ func TestDeviceLife(t *testing.T) {
 	if d := deviceAt(t, s, "disk0"); d.State != disks.OK || d.FreeBytes == d.SizeBytes {
 		t.Fatalf("a kept device is not used: %+v", d)
 	}
-	if err := s.DrainDevice(ctx, first.ID, false); err != nil {
+	if err := s.DrainDevice(ctx, first.ID); err != nil {
 		t.Fatal(err)
 	}
 	waitDrained(t, s, first.ID)
@@ -244,11 +260,11 @@ func TestDeviceRefusals(t *testing.T) {
 			t.Fatalf("%s: %v, want %v with %q", name, err, want, text)
 		}
 	}
-	refused("no room", s.DrainDevice(ctx, first.ID, false), ErrNoSpace, "add a device or delete data")
+	refused("no room", s.DrainDevice(ctx, first.ID), ErrNoSpace, "add a device or delete data")
 	if d := deviceAt(t, s, "disk0"); d.State != disks.OK {
 		t.Fatalf("%+v", d)
 	}
-	refused("unknown", s.DrainDevice(ctx, disks.ID{1}, false), disks.ErrDevice, "not in the pool")
+	refused("unknown", s.DrainDevice(ctx, disks.ID{1}), disks.ErrDevice, "not in the pool")
 	refused("in use", s.RemoveDevice(ctx, first.ID), disks.ErrDevice, "drain it first")
 	refused("kept", s.KeepDevice(ctx, first.ID), disks.ErrDevice, "not being drained")
 	_, err := s.AddDevice(ctx, "disk1", disks.NewDisk{})
@@ -285,7 +301,7 @@ func TestDeviceRefusals(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := s.DrainDevice(ctx, first.ID, false); err != nil {
+	if err := s.DrainDevice(ctx, first.ID); err != nil {
 		t.Fatal(err)
 	}
 	waitDrained(t, s, first.ID)
@@ -336,7 +352,7 @@ func TestDeviceCrash(t *testing.T) {
 			t.Fatal(err)
 		}
 		write()
-		if err := s.DrainDevice(ctx, deviceAt(t, s, "disk0").ID, false); err != nil {
+		if err := s.DrainDevice(ctx, deviceAt(t, s, "disk0").ID); err != nil {
 			t.Fatal(err)
 		}
 		write()
@@ -429,7 +445,7 @@ func TestDevicesModel(t *testing.T) {
 					err = nil // it may have left meanwhile
 				}
 			case k < 5:
-				if err = s.DrainDevice(ctx, d.ID, rng.IntN(2) == 0); errors.Is(err, ErrNoSpace) ||
+				if err = s.DrainDevice(ctx, d.ID); errors.Is(err, ErrNoSpace) ||
 					errors.Is(err, disks.ErrDevice) {
 					err = nil // it may have left meanwhile
 				}
@@ -545,12 +561,11 @@ func TestManyDevices(t *testing.T) {
 	if _, err := s.AddDevice(ctx, r.addDisk(9, 3<<20), disks.NewDisk{}); !errors.Is(err, disks.ErrDevice) {
 		t.Fatalf("device %d: %v", format.DevicesMax+1, err)
 	}
+	var leaving []disks.ID
 	for i := range 20 {
-		if err := s.DrainDevice(ctx, deviceAt(t, s, fmt.Sprintf("disk%d", i)).ID, true); err != nil {
-			t.Fatal(err)
-		}
+		leaving = append(leaving, deviceAt(t, s, fmt.Sprintf("disk%d", i)).ID)
 	}
-	waitDevices(t, s, "44 devices", func(all []disks.Info) bool { return len(all) == format.DevicesMax-20 })
+	mustTakeOut(t, s, leaving...)
 	mustEqual(t, s.Volume(1), h.at(vol.Seq(len(h.steps))))
 	mustCheck(t, s)
 	mustClose(t, s)
@@ -574,12 +589,8 @@ func TestImportElsewhere(t *testing.T) {
 	if _, err := s.AddDevice(ctx, r.addDisk(3, 12<<20), disks.NewDisk{}); err != nil {
 		t.Fatal(err)
 	}
-	gone := deviceAt(t, s, "disk0").ID
-	if err := s.DrainDevice(ctx, gone, true); err != nil {
-		t.Fatal(err)
-	}
+	mustTakeOut(t, s, deviceAt(t, s, "disk0").ID)
 	r.disks["disk0"].Observe(nil)
-	waitGone(t, s, gone)
 	h.load(t, newClient(t, s), testRand(2), 1, 20, 100)
 	mustClose(t, s)
 	open := func(search []string, paths ...string) (string, []string) {
@@ -647,7 +658,7 @@ func TestImportElsewhere(t *testing.T) {
 		t.Fatal(err)
 	}
 	second := deviceAt(t, s, "disk2").ID
-	if err := s.DrainDevice(ctx, second, false); err != nil {
+	if err := s.DrainDevice(ctx, second); err != nil {
 		t.Fatal(err)
 	}
 	waitDrained(t, s, second)
@@ -687,7 +698,7 @@ func TestDrainUnreadable(t *testing.T) {
 	d, off := s.segs.Locate(l.e.Addr)
 	r.disks[d.Path()].FailRange(devicetest.Read, off, off+format.PageSize, nil)
 	id := deviceAt(t, s, d.Path()).ID
-	if err := s.DrainDevice(ctx, id, false); err != nil {
+	if err := s.DrainDevice(ctx, id); err != nil {
 		t.Fatal(err)
 	}
 	waitDevices(t, s, "stuck", func([]disks.Info) bool { return deviceAt(t, s, d.Path()).Stuck != "" })
@@ -765,10 +776,7 @@ func TestLeavesAfterFailedMove(t *testing.T) {
 			id = s.segs.DiskOf(n).ID
 		}
 	}
-	if err := s.DrainDevice(ctx, id, true); err != nil {
-		t.Fatal(err)
-	}
-	waitGone(t, s, id)
+	mustTakeOut(t, s, id)
 	m.empty(segments[0], toDemote)
 	if l, err := v.locate(0, nil); err != nil || s.segs.ClassOf(l.e.Addr.Segment()) != disks.Capacity {
 		t.Errorf("a block was not moved: %v", err)

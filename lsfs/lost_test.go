@@ -305,7 +305,7 @@ func TestDrainBesideLost(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := s.DrainDevice(ctx, info.ID, false); err != nil {
+	if err := s.DrainDevice(ctx, info.ID); err != nil {
 		t.Fatal(err)
 	}
 	waitDrained(t, s, info.ID)

@@ -145,7 +145,7 @@ func (r *rig) drainToNew(t *testing.T, s *Store) {
 	if _, err := s.AddDevice(t.Context(), r.addDisk(2, 24<<20), disks.NewDisk{}); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.DrainDevice(t.Context(), deviceAt(t, s, "disk0").ID, false); err != nil {
+	if err := s.DrainDevice(t.Context(), deviceAt(t, s, "disk0").ID); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -80,7 +80,7 @@ func (n *Node) changeDevice(ctx context.Context, c DeviceChange) (*status.Device
 	case DeviceAdd, DeviceReplace:
 		return n.addDevice(ctx, c, old.ID)
 	case DeviceDrain:
-		err = n.store.DrainDevice(ctx, old.ID, false)
+		err = n.store.DrainDevice(ctx, old.ID)
 	case DeviceKeep:
 		err = n.store.KeepDevice(ctx, old.ID)
 	case DeviceRemove:

@@ -347,10 +347,10 @@ func (m *Membership) empty(d *Disk, state format.MemberState) {
 	d.begun = m.segs.liveOn(d)
 }
 
-// Drain begins to move a disk's data to the other disks, in the background; Disks shows the progress. With remove, the
-// disk is removed when it is empty. It returns the error of Store.Fits if the other disks have no room for the data. On
-// return the start of the drain is durable: the drain goes on after a restart.
-func (m *Membership) Drain(ctx context.Context, id ID, remove bool) error {
+// Drain begins to move a disk's data to the other disks, in the background; Disks shows the progress. It returns the
+// error of Store.Fits if the other disks have no room for the data. On return the start of the drain is durable: the
+// drain goes on after a restart.
+func (m *Membership) Drain(ctx context.Context, id ID) error {
 	m.changing.Lock()
 	defer m.changing.Unlock()
 	if err := ctx.Err(); err != nil {
@@ -363,18 +363,14 @@ func (m *Membership) Drain(ctx context.Context, id ID, remove bool) error {
 			return err
 		case d.Lost():
 			return fmt.Errorf("%w %s was given up", ErrDevice, d.ID)
-		case d.state == format.MemberDrained && !remove:
+		case d.state == format.MemberDrained:
 			return nil
-		case d.state != format.MemberDrained && !leaves(d.state):
+		case !leaves(d.state):
 			if err := m.fitsWithout(d, 0); err != nil {
 				return err
 			}
 		}
-		if remove {
-			m.empty(d, format.MemberLeaving)
-		} else {
-			m.empty(d, format.MemberDraining)
-		}
+		m.empty(d, format.MemberDraining)
 		return nil
 	})
 	if err != nil {

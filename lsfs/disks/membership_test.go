@@ -29,7 +29,7 @@ func TestMembership(t *testing.T) {
 	if _, err := p.members.Add(ctx, "a", NewDisk{}); !errors.Is(err, ErrDevice) {
 		t.Errorf("added twice: %v", err)
 	}
-	if err := p.members.Drain(ctx, first, true); !errors.Is(err, errFull) || p.states()["a"] != OK {
+	if err := p.members.Drain(ctx, first); !errors.Is(err, errFull) || p.states()["a"] != OK {
 		t.Errorf("the only disk is drained: %v", err)
 	}
 	added, err := p.members.Add(ctx, "b", NewDisk{Class: Capacity})
@@ -43,7 +43,7 @@ func TestMembership(t *testing.T) {
 	// A disk with data is emptied first.
 	b := p.disk("b")
 	n := p.segs.Take(Capacity)
-	if err := p.members.Drain(ctx, b.ID, false); err != nil || b.InUse() || p.usable != 30 || p.segs.Idle() != 9 {
+	if err := p.members.Drain(ctx, b.ID); err != nil || b.InUse() || p.usable != 30 || p.segs.Idle() != 9 {
 		t.Fatalf("%v, %d segments are idle", err, p.segs.Idle())
 	}
 	if p.members.Emptied(b) || p.states()["b"] != Draining {
@@ -61,11 +61,14 @@ func TestMembership(t *testing.T) {
 	}
 
 	// The first disk leaves; its numbers are not used again.
-	if err := p.members.Drain(ctx, first, true); !errors.Is(err, errFull) {
+	if err := p.members.Drain(ctx, first); !errors.Is(err, errFull) {
 		t.Errorf("%v", err)
 	}
 	p.room = 5
-	if err := p.members.Drain(ctx, first, true); err != nil || !p.members.Emptied(p.disk("a")) {
+	if err := p.members.Drain(ctx, first); err != nil || !p.members.Emptied(p.disk("a")) {
+		t.Fatal(err)
+	}
+	if err := p.members.Remove(ctx, first); err != nil {
 		t.Fatal(err)
 	}
 	if got := p.states(); !maps.Equal(got, map[string]State{"b": OK}) || p.segs.At(0).State() != SegmentGone {
@@ -83,7 +86,7 @@ func TestMembership(t *testing.T) {
 		t.Errorf("persisted %q, want %q", p.persisted, told)
 	}
 	p.failure = errors.New("poisoned")
-	if err := p.members.Drain(ctx, b.ID, false); !errors.Is(err, p.failure) {
+	if err := p.members.Drain(ctx, b.ID); !errors.Is(err, p.failure) {
 		t.Errorf("a store that is stopped changes its disks: %v", err)
 	}
 	if err := p.members.Keep(ctx, ID(uuid.New())); err == nil {
@@ -93,19 +96,26 @@ func TestMembership(t *testing.T) {
 
 // TestEmptiedIsShownWhenDurable: a disk is pulled as soon as the list allows it, and the power fails. The pool opens.
 func TestEmptiedIsShownWhenDurable(t *testing.T) {
-	for _, remove := range []bool{false, true} {
+	for _, replace := range []bool{false, true} {
 		m := machine{}
 		m.add("a", 30)
 		m.add("b", 10)
+		m.add("c", 10)
 		m.format(t, "a", "b")
 		p := m.start(t, "a", "b")
-		if err := p.members.Drain(t.Context(), p.disk("b").ID, remove); err != nil {
+		var err error
+		if id := p.disk("b").ID; replace {
+			_, err = p.members.Add(t.Context(), "c", NewDisk{Replaces: id})
+		} else {
+			err = p.members.Drain(t.Context(), id)
+		}
+		if err != nil {
 			t.Fatal(err)
 		}
 		var pulled []machine
 		look := func(devicetest.Op) {
 			if state, listed := p.states()["b"]; !listed || state == Drained {
-				pulled = append(pulled, machine{"a": m["a"].Crash(devicetest.CrashOptions{})})
+				pulled = append(pulled, m.crash(devicetest.CrashOptions{}))
 			}
 		}
 		m["a"].Observe(look)
@@ -114,7 +124,7 @@ func TestEmptiedIsShownWhenDurable(t *testing.T) {
 			t.Fatalf("the drain has not ended: %v", p.states())
 		}
 		for _, after := range pulled {
-			after.start(t, "a")
+			after.start(t, "a", "c")
 		}
 	}
 }
@@ -213,7 +223,7 @@ func TestEmptyDiskFails(t *testing.T) {
 	m.format(t, "a", "b")
 	p := m.start(t, "a", "b")
 	b := p.disk("b")
-	if err := p.members.Drain(ctx, b.ID, false); err != nil || !p.members.Emptied(b) {
+	if err := p.members.Drain(ctx, b.ID); err != nil || !p.members.Emptied(b) {
 		t.Fatalf("not drained: %v", err)
 	}
 	m["b"].Fail(unix.EIO)
@@ -242,7 +252,7 @@ func TestEmptyDiskFailsToFlush(t *testing.T) {
 	m.format(t, "a", "b")
 	p := m.start(t, "a", "b")
 	b := p.disk("b")
-	if err := p.members.Drain(t.Context(), b.ID, false); err != nil || !p.members.Emptied(b) {
+	if err := p.members.Drain(t.Context(), b.ID); err != nil || !p.members.Emptied(b) {
 		t.Fatalf("not drained: %v", err)
 	}
 	for nth := 1; nth <= 2; nth++ {
