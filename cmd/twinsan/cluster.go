@@ -13,12 +13,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/google/renameio/v2"
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/twinsan/twinsan/api"
 	v1 "github.com/twinsan/twinsan/api/v1"
+	"github.com/twinsan/twinsan/durable"
 	"github.com/twinsan/twinsan/server/config"
 )
 
@@ -114,7 +114,7 @@ Copy the directory there, to ~/.config/twinsan or where --certs says.`,
 					{api.AdminCertificate, r.CertificatePem},
 					{api.AdminCA, r.CaPem},
 				} {
-					if err := renameio.WriteFile(filepath.Join(dir, f.name), f.data, 0o600); err != nil {
+					if err := durable.WriteFile(filepath.Join(dir, f.name), f.data, 0o600); err != nil {
 						return err
 					}
 				}

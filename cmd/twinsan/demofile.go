@@ -10,8 +10,7 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"github.com/google/renameio/v2"
-
+	"github.com/twinsan/twinsan/durable"
 	"github.com/twinsan/twinsan/server/config"
 	"github.com/twinsan/twinsan/vol"
 )
@@ -128,7 +127,7 @@ func (f *demoFile) save(dir string) error {
 	if err != nil {
 		return err
 	}
-	return renameio.WriteFile(filepath.Join(dir, demoFileName), append(text, '\n'), 0o600)
+	return durable.WriteFile(filepath.Join(dir, demoFileName), append(text, '\n'), 0o600)
 }
 
 // lockDemo keeps other demo commands out until the returned function is called.
@@ -201,7 +200,7 @@ func layOut(plan *demoPlan) (*demoFile, error) {
 		if file, err = config.Parse("demo", text); err != nil {
 			return "", nil, err
 		}
-		return dir, file, renameio.WriteFile(filepath.Join(dir, "twinsan.toml"), text, 0o600)
+		return dir, file, durable.WriteFile(filepath.Join(dir, "twinsan.toml"), text, 0o600)
 	}
 	for i := range plan.nodes {
 		name := string(rune('a' + i))

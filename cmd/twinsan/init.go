@@ -12,10 +12,10 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/google/renameio/v2"
 	"github.com/spf13/cobra"
 
 	"github.com/twinsan/twinsan/doctor"
+	"github.com/twinsan/twinsan/durable"
 	"github.com/twinsan/twinsan/server/config"
 	"github.com/twinsan/twinsan/server/setup"
 	"github.com/twinsan/twinsan/vol"
@@ -66,7 +66,7 @@ type nodeFile struct {
 	config *config.Config
 	path   string
 	// pending is the new file until commit; nil: the file exists.
-	pending *renameio.PendingFile
+	pending *durable.File
 }
 
 // nodeFile loads the node's file, or makes one from the flags. It refuses flags that
@@ -111,11 +111,8 @@ func (a setupCommands) nodeFile(c *cobra.Command, n *nodeFlags, witness bool) (*
 	if err := os.MkdirAll(filepath.Dir(f.path), 0o755); err != nil {
 		return nil, err
 	}
-	if f.pending, err = renameio.NewPendingFile(f.path, renameio.WithPermissions(0o644)); err != nil {
+	if f.pending, err = durable.Prepare(f.path, text, 0o644); err != nil {
 		return nil, err
-	}
-	if _, err := f.pending.Write(text); err != nil {
-		return nil, errors.Join(err, f.pending.Cleanup())
 	}
 	return f, nil
 }
@@ -137,7 +134,7 @@ func abandoned(path string, text []byte) bool {
 // discard removes a new file that was not committed.
 func (f *nodeFile) discard() {
 	if f.pending != nil {
-		_ = f.pending.Cleanup() // at most a temporary file is left
+		f.pending.Discard()
 	}
 }
 
@@ -146,7 +143,7 @@ func (f *nodeFile) commit(a *app) error {
 	if f.pending == nil {
 		return nil
 	}
-	if err := f.pending.CloseAtomicallyReplace(); err != nil {
+	if err := f.pending.Commit(); err != nil {
 		return fmt.Errorf("the node is made, but its file is not written: repeat the command: %w", err)
 	}
 	fmt.Fprintln(a.err, "wrote", f.path)

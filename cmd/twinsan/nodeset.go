@@ -3,9 +3,9 @@ package main
 import (
 	"os"
 
-	"github.com/google/renameio/v2"
 	"github.com/spf13/cobra"
 
+	"github.com/twinsan/twinsan/durable"
 	"github.com/twinsan/twinsan/server/config"
 )
 
@@ -80,7 +80,7 @@ hosts that use an old one have to log in to the new one.`,
 			page := &networksPage{v1Header, now.Name, path, string(changed) != string(text), now.Sync.Address,
 				now.JoinAddress(), words(now.ISCSI.Portals), now.API.Address, now.Metrics.Address, old}
 			if !dry && page.Changed {
-				if err := renameio.WriteFile(path, changed, 0o644); err != nil {
+				if err := durable.WriteFile(path, changed, 0o644); err != nil {
 					return err
 				}
 			}

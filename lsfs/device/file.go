@@ -11,6 +11,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/twinsan/twinsan/durable"
 )
 
 // Options of Open.
@@ -419,17 +421,8 @@ func create(path string, size int64, reserve bool) (err error) {
 	if err := f.Sync(); err != nil {
 		return fmt.Errorf("create device: %w", err)
 	}
-	return syncDir(filepath.Dir(path))
-}
-
-func syncDir(path string) error {
-	d, err := os.Open(path)
-	if err != nil {
+	if err := durable.FlushDir(filepath.Dir(path)); err != nil {
 		return fmt.Errorf("create device: %w", err)
-	}
-	defer d.Close()
-	if err := d.Sync(); err != nil && !errors.Is(err, unix.EINVAL) { // the file system has no such function
-		return fmt.Errorf("create device: sync directory: %w", err)
 	}
 	return nil
 }

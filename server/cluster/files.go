@@ -7,9 +7,9 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/google/renameio/v2"
 	"golang.org/x/sys/unix"
 
+	"github.com/twinsan/twinsan/durable"
 	"github.com/twinsan/twinsan/server/cluster/raftstore"
 )
 
@@ -40,10 +40,10 @@ const (
 )
 
 func writeFile(dir, name string, b []byte) error {
-	if err := renameio.WriteFile(filepath.Join(dir, name), b, 0o600); err != nil {
+	if err := durable.WriteFile(filepath.Join(dir, name), b, 0o600); err != nil {
 		return fmt.Errorf("write %s: %w", filepath.Join(dir, name), err)
 	}
-	return raftstore.SyncDir(dir)
+	return nil
 }
 
 // LockDir keeps other processes from running a node in dir until the file is closed. It fails while a node runs there.

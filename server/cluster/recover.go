@@ -15,7 +15,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/google/renameio/v2"
 	"github.com/hashicorp/raft"
 
 	"github.com/twinsan/twinsan/replication"
@@ -61,7 +60,7 @@ func writeLost(dir string, lost []replication.NodeID) error {
 	if err != nil {
 		return err
 	}
-	return renameio.WriteFile(filepath.Join(dir, fileLost), append(b, '\n'), 0o600)
+	return writeFile(dir, fileLost, append(b, '\n'))
 }
 
 // shareLost writes the nodes that the state declares lost into this node's file. Nodes that only the file names are

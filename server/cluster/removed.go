@@ -7,7 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/twinsan/twinsan/server/cluster/raftstore"
+	"github.com/twinsan/twinsan/durable"
 	"github.com/twinsan/twinsan/server/cluster/seal"
 )
 
@@ -77,7 +77,7 @@ func forgetKeys(dir string) error {
 		}
 	}
 	return errors.Join(shred(filepath.Join(dir, fileNodeKey)), shred(filepath.Join(dir, fileNodeCert)),
-		raftstore.SyncDir(dir))
+		durable.FlushDir(dir))
 }
 
 // settleStaged ends an unfinished rotation of the keys: it keeps the seal key that opens the identity and wipes the

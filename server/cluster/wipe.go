@@ -7,20 +7,20 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/twinsan/twinsan/server/cluster/raftstore"
+	"github.com/twinsan/twinsan/durable"
 )
 
 // settleSeal wipes one of the two seal keys: with next the old key, else the new one.
 func settleSeal(dir string, next bool) error {
 	present, other := filepath.Join(dir, fileSealKey), filepath.Join(dir, fileNextSeal)
 	if !next {
-		return errors.Join(shred(other), raftstore.SyncDir(dir))
+		return errors.Join(shred(other), durable.FlushDir(dir))
 	}
 	// Until the rename is durable, a start reads both files.
 	if err := overwrite(present); err != nil {
 		return err
 	}
-	return errors.Join(os.Rename(other, present), raftstore.SyncDir(dir))
+	return errors.Join(os.Rename(other, present), durable.FlushDir(dir))
 }
 
 // shred overwrites a small file and removes it. Flash, and file systems that never write in place, may keep the old

@@ -12,7 +12,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/google/renameio/v2"
+	"github.com/twinsan/twinsan/durable"
 )
 
 const (
@@ -173,7 +173,7 @@ func (r *Recorder) Write(dataDir string) error {
 	if err := gob.NewEncoder(&text).Encode(&f); err != nil {
 		return err
 	}
-	return renameio.WriteFile(filepath.Join(dataDir, HistoryFile), text.Bytes(), 0o600)
+	return durable.WriteFile(filepath.Join(dataDir, HistoryFile), text.Bytes(), 0o600)
 }
 
 // maxFile bounds what Read takes: a full history of all volumes is smaller.

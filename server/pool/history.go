@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/google/renameio/v2"
+	"github.com/twinsan/twinsan/durable"
 )
 
 // HistoryFile in the data directory holds how full the pool was, so that a forecast
@@ -64,7 +64,7 @@ func (h *History) Write(dataDir string) error {
 	if err != nil {
 		return err
 	}
-	return renameio.WriteFile(filepath.Join(dataDir, HistoryFile), append(text, '\n'), 0o600)
+	return durable.WriteFile(filepath.Join(dataDir, HistoryFile), append(text, '\n'), 0o600)
 }
 
 // Add returns the history with the fill at a moment added and old notes thinned. Notes from the future, which a wrong

@@ -7,9 +7,9 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/google/renameio/v2"
 	"golang.org/x/sys/unix"
 
+	"github.com/twinsan/twinsan/durable"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -49,7 +49,7 @@ func (m MissedLog) Replace(b []byte) error {
 	if err := m.admit(b); err != nil {
 		return err
 	}
-	return renameio.WriteFile(m.path(), b, 0o600)
+	return durable.WriteFile(m.path(), b, 0o600)
 }
 
 func (m MissedLog) admit(b []byte) error {

@@ -9,9 +9,9 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/google/renameio/v2"
 	"github.com/google/uuid"
 
+	"github.com/twinsan/twinsan/durable"
 	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/disks"
 )
@@ -78,7 +78,7 @@ func (r *Record) Write(dataDir string) error {
 	if err != nil {
 		return err
 	}
-	return renameio.WriteFile(filepath.Join(dataDir, File), append(text, '\n'), 0o600)
+	return durable.WriteFile(filepath.Join(dataDir, File), append(text, '\n'), 0o600)
 }
 
 // keeper records the list of devices when the store reports it.

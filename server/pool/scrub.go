@@ -7,7 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/google/renameio/v2"
+	"github.com/twinsan/twinsan/durable"
 	"github.com/twinsan/twinsan/lsfs"
 )
 
@@ -26,7 +26,7 @@ func WriteScrub(dataDir string, state lsfs.ScrubState) error {
 	if err != nil {
 		return err
 	}
-	return renameio.WriteFile(filepath.Join(dataDir, ScrubFile), append(text, '\n'), 0o600)
+	return durable.WriteFile(filepath.Join(dataDir, ScrubFile), append(text, '\n'), 0o600)
 }
 
 // ReadScrub returns where the scrub goes on: at the beginning if the file is missing or damaged.

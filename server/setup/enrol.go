@@ -13,6 +13,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/twinsan/twinsan/cache"
+	"github.com/twinsan/twinsan/durable"
 	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/disks"
@@ -204,7 +205,7 @@ func formatPool(ctx context.Context, c *config.Config, wipe bool) error {
 	}
 	record := pool.Record{Version: 2, Pool: uuid.New(), Generation: 1}
 	begun := filepath.Join(c.DataDir, begunFile)
-	if err := os.WriteFile(begun, []byte(record.Pool.String()), 0o600); err != nil {
+	if err := durable.WriteFile(begun, []byte(record.Pool.String()), 0o600); err != nil {
 		return err
 	}
 	sizes, classes := make([]int64, len(paths)), make([]disks.Class, len(paths))

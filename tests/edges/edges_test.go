@@ -19,8 +19,8 @@ const module = "github.com/twinsan/twinsan"
 // nothing of the project. See docs/architecture.md before you add a line.
 var allowed = map[string][]string{
 	"cmd/twinsan": {"api", "api/rest", "api/v1", "doctor", "server", "server/config", "server/setup",
-		"server/sitecert", "server/status", "backup", "image", "quote", "stream", "stream/objects", "support", "vol",
-		"web"},
+		"server/sitecert", "server/status", "backup", "durable", "image", "quote", "stream", "stream/objects",
+		"support", "vol", "web"},
 
 	// It judges what the API has answered, and this machine.
 	"doctor": {"api", "api/v1", "server/setup", "server/pool", "server/config", "server/cluster", "lsfs/device", "vol"},
@@ -41,9 +41,10 @@ var allowed = map[string][]string{
 		"server/listen", "backup", "replication", "lsfs", "lsfs/device", "lsfs/disks", "lsfs/format",
 		"vol"},
 	"server/setup": {"server/pool", "server/config", "server/cluster", "server/load", "lsfs", "lsfs/device", "lsfs/disks",
-		"lsfs/format", "cache", "vol"},
-	"server/pool":     {"server/config", "server/cluster", "lsfs", "lsfs/device", "lsfs/disks", "lsfs/format", "vol"},
-	"server/load":     {"server/scsi"},
+		"lsfs/format", "cache", "durable", "vol"},
+	"server/pool": {"server/config", "server/cluster", "lsfs", "lsfs/device", "lsfs/disks", "lsfs/format", "durable",
+		"vol"},
+	"server/load":     {"server/scsi", "durable"},
 	"server/alert":    {"server/cluster", "server/status", "replication", "quote"},
 	"server/backups":  {"backup", "server/cluster", "server/status", "replication", "stream", "vol"},
 	"server/transfer": {"replication", "vol"},
@@ -53,9 +54,10 @@ var allowed = map[string][]string{
 		"vol"},
 	"server/config": {"server/cluster", "vol"},
 	"server/cluster": {"server/cluster/state", "server/cluster/seal", "server/cluster/raftstore", "server/listen",
-		"replication", "dedup", "vol"},
-	"server/cluster/state": {"server/cluster/seal", "replication", "vol"},
-	"server/iscsi":         {"server/scsi", "server/iscsi/pdu", "server/listen"},
+		"replication", "dedup", "durable", "vol"},
+	"server/cluster/raftstore": {"durable"},
+	"server/cluster/state":     {"server/cluster/seal", "replication", "vol"},
+	"server/iscsi":             {"server/scsi", "server/iscsi/pdu", "server/listen"},
 	// It takes only the type of a request from replication.
 	"server/scsi": {"server/scsi/cdb", "replication", "vol"},
 
@@ -80,6 +82,7 @@ var allowed = map[string][]string{
 	"lsfs/disks":     {"lsfs/format", "lsfs/device", "dedup", "prefetch"},
 	"lsfs/catalogue": {"dedup"},
 	"lsfs/format":    {"dedup"},
+	"lsfs/device":    {"durable"},
 
 	"dedup": {"prefetch"},
 	"cache": {"prefetch"},

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 
 	"github.com/hashicorp/raft-wal/metadb"
+
+	"github.com/twinsan/twinsan/durable"
 )
 
 // A node whose raft store was damaged begins an empty one and gets everything from the other nodes, like a node that
@@ -54,13 +56,13 @@ func BeginAnew(dir string) (err error) {
 	if err == nil {
 		err = to.SetStable(KeyAbstains, []byte{1})
 	}
-	if err := errors.Join(err, to.Close(), SyncDir(next)); err != nil {
+	if err := errors.Join(err, to.Close(), durable.FlushDir(next)); err != nil {
 		return err
 	}
 	if err := os.RemoveAll(dir + SuffixDamaged); err != nil {
 		return err
 	}
-	if err := errors.Join(SyncDir(filepath.Dir(dir)), os.Rename(dir, dir+SuffixDamaged)); err != nil {
+	if err := errors.Join(durable.FlushDir(filepath.Dir(dir)), os.Rename(dir, dir+SuffixDamaged)); err != nil {
 		return err
 	}
 	return completeAnew(dir)
@@ -77,5 +79,5 @@ func completeAnew(dir string) error {
 		}
 		return err
 	}
-	return SyncDir(filepath.Dir(dir))
+	return durable.FlushDir(filepath.Dir(dir))
 }

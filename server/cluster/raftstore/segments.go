@@ -15,6 +15,8 @@ import (
 	"github.com/hashicorp/raft-wal/metadb"
 	"github.com/hashicorp/raft-wal/segment"
 	"github.com/hashicorp/raft-wal/types"
+
+	"github.com/twinsan/twinsan/durable"
 )
 
 // segments are the files of the raft log. raft-wal 0.4 fills a file, and writes an index behind the last entries in the
@@ -40,7 +42,7 @@ func (f *segments) Create(info types.SegmentInfo) (types.SegmentWriter, error) {
 	if w, err = f.RecoverTail(info); err != nil {
 		return nil, err
 	}
-	if err := SyncDir(f.dir); err != nil { // raft-wal takes the name of a recovered file for durable
+	if err := durable.FlushDir(f.dir); err != nil { // raft-wal takes the name of a recovered file for durable
 		return nil, errors.Join(err, w.Close())
 	}
 	return w, nil

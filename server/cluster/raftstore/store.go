@@ -14,6 +14,8 @@ import (
 	wal "github.com/hashicorp/raft-wal"
 	walfs "github.com/hashicorp/raft-wal/fs"
 	"github.com/hashicorp/raft-wal/metadb"
+
+	"github.com/twinsan/twinsan/durable"
 )
 
 // SegmentBytes is the preallocated size of a file of the raft log. Commands are small and rare; with the default of
@@ -74,7 +76,7 @@ func Open(dir string, log hclog.Logger, to Reader, fatal func(error)) (*Store, r
 	}
 	// A killed process may not have made the name of its newest file durable, and raft-wal does so only for files that
 	// it makes.
-	if err := SyncDir(files.dir); err != nil {
+	if err := durable.FlushDir(files.dir); err != nil {
 		return nil, nil, errors.Join(err, w.Close(), meta.Close())
 	}
 	snaps, err := raft.NewFileSnapshotStoreWithLogger(dir, keepSnapshots, log.Named("snapshot"))
