@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -359,6 +360,14 @@ var changes = []change{
 		}
 		return true
 	}},
+	{"power cut", 3, func(e *estate, _ *unit) bool {
+		if e.down != "" || e.systems == nil {
+			return false
+		}
+		e.Logf("power cut")
+		e.cutPower()
+		return true
+	}},
 	{"freeze", 2, func(e *estate, _ *unit) bool {
 		if e.down != "" {
 			return false
@@ -474,15 +483,19 @@ func (e *estate) checkAll() {
 const checkEvery = 20
 
 // TestChanges takes two or three nodes through -changes random commands of an administrator, while
-// nodes die, freeze, are emptied and come back. It verifies the writes of hosts, and the content of
-// snapshots and clones.
+// nodes die, freeze, are emptied and come back; as root, the power fails too. It verifies the writes of
+// hosts, and the content of snapshots and clones.
 func TestChanges(t *testing.T) {
 	if *changeCount == 0 {
 		t.Skip("a long run of its own: make e2e RUN=TestChanges CHANGES=1000")
 	}
 	scenario(t)
 	nodes := 2 + int(*seedFlag%2)
-	r := up(t, lab.Options{DataNodes: nodes, DeviceSize: "4G", Volumes: []string{"demo:64M"}})
+	start := up
+	if os.Geteuid() == 0 {
+		start = upOnFileSystems
+	}
+	r := start(t, lab.Options{DataNodes: nodes, DeviceSize: "4G", Volumes: []string{"demo:64M"}})
 	r.cli("cluster", "set", "balance", "on", "--after", "5s")
 	e := &estate{rig: r, away: map[string]bool{}, disks: map[string]int{}}
 	v := r.volume("demo")
@@ -499,7 +512,7 @@ func TestChanges(t *testing.T) {
 			c++
 		}
 		struck := func() {}
-		if !strings.HasPrefix(changes[c].name, "kill") && changes[c].name != "start" {
+		if !slices.Contains([]string{"kill", "kill all", "power cut", "start"}, changes[c].name) {
 			struck = e.strike()
 		}
 		ok := changes[c].do(e, pick(e, e.units))

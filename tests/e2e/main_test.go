@@ -28,6 +28,7 @@ var (
 	stormMiB    = flag.Int64("storm-mib", 128, "size of the image of which a hundred clones are read at once")
 	locks       = flag.Int("locks", 3000, "COMPARE AND WRITE commands that have to win")
 	absence     = flag.Duration("absence", 5*time.Second, "how long a node is away before it has to catch up")
+	fsType      = flag.String("fs", "ext4", "file system of the members whose power is cut: ext4 or xfs")
 	seedFlag    = flag.Uint64("seed", 0, "seed of what is random (0: from the clock)")
 	conformRuns = flag.Int("conformance-runs", 1, "runs of the conformance suite")
 	conformWith = flag.String("conformance", "",

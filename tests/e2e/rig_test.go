@@ -32,6 +32,8 @@ type rig struct {
 	rand      *rand.Rand
 	volatile  bool // the volume has a volatile cache: unflushed writes may be lost
 
+	systems map[string]*fileSystem // by member; nil: they have none of their own
+
 	// inside runs functions that open sockets in the initiators' namespace; nil: here.
 	inside func(func()) error
 }

@@ -30,6 +30,8 @@ type Options struct {
 	Volumes    []string // "demo:4G"
 	DebugPort  int      // first port of profiles; 0: none
 	Sample     string   // archive of a demo that continues in Dir (tests/sample.sh); it keeps its ports
+
+	Homes map[string]string // by member: where its directory really is; made when missing
 }
 
 // Cluster is a running demonstration cluster.
@@ -158,6 +160,11 @@ func Up(ctx context.Context, o Options) (*Cluster, error) {
 	}
 	if o.DebugPort != 0 {
 		args = append(args, "--debug-base-port", strconv.Itoa(o.DebugPort))
+	}
+	for member, home := range o.Homes {
+		if err := errors.Join(os.MkdirAll(home, 0o700), os.Symlink(home, filepath.Join(o.Dir, member))); err != nil {
+			return nil, err
+		}
 	}
 	// The demo takes the disk that it finds.
 	for i, device := range o.Devices {
