@@ -18,6 +18,9 @@ import (
 // on the node that leads the quorum, and works from the recorded state. Each of its steps may be repeated without harm.
 const (
 	stewardEvery = time.Second
+	// stewardSyncEvery is how often the steward proves that its node leads. Each proof is a flushed write on every
+	// member. So it shows in time when a system disk has failed, and is rare enough for the memory card of a witness.
+	stewardSyncEvery = 10 * time.Second
 	// stewardMoves is how many replicas move at a time because of evacuations.
 	stewardMoves = 4
 	// Volumes go back to their nodes in balanceSteps steps at most, balancePace apart: a minute after the last node has
@@ -34,6 +37,7 @@ type stewardState struct {
 	emptied map[string]bool   // nodes that were reported empty
 	picture map[string]string // of nodes and replicas, when they last changed
 	since   time.Time         // since when the picture is the same
+	synced  time.Time         // when the node last proved that it leads
 
 	away   absences
 	clocks clocks
@@ -71,10 +75,13 @@ func (w *steward) look(ctx context.Context, serves bool) {
 		*st = stewardState{}
 		return
 	}
-	state, err := w.find.newest(ctx) // fails on a node that wrongly believes to lead
-	if err != nil {
-		return
+	if time.Since(st.synced) >= stewardSyncEvery {
+		if _, err := w.find.newest(ctx); err != nil { // it fails on a node that wrongly believes to lead
+			return
+		}
+		st.synced = time.Now()
 	}
+	state := w.cluster.State() // a leader has each change first
 	trouble := errors.Join(w.finishMoves(ctx, state), st.away.look(ctx, w.find, state), w.evacuate(ctx, state, st),
 		w.balance(ctx, state, st), w.expire(ctx, state, st, time.Now()))
 	said := ""
@@ -212,6 +219,9 @@ func (w *steward) expire(ctx context.Context, state *cluster.State, st *stewardS
 	if err != nil {
 		st.clocks.doubt = fmt.Errorf("deleted volumes stay although their time is over: %w", err)
 		return st.clocks.doubt
+	}
+	if state, err = w.find.newest(ctx); err != nil { // nothing is destroyed by an old state
+		return err
 	}
 	var trouble error
 	for _, t := range state.Trash {
