@@ -218,7 +218,7 @@ func reportMessage(r *status.Report) *v1.NodeReport {
 	return &v1.NodeReport{
 		Node: uint32(r.Node), Version: r.Version, Started: stamp(r.Started), Ready: r.Ready, Pool: poolMessage(r.Pool),
 		Scrub:        scrubMessage(r.Scrub),
-		DataDirBytes: roomSize(r.DataDir), DataDirFreeBytes: roomFree(r.DataDir),
+		DataDirBytes: roomSize(r.DataDir), DataDirFreeBytes: roomFree(r.DataDir), DataDirStalled: r.Stalled,
 		ClosedAddresses: each(r.Closed, closedMessage), Clock: stamp(r.Clock),
 		Devices: each(r.Devices, deviceMessage), Sessions: each(r.Sessions, sessionMessage),
 		Volumes: each(r.Volumes, func(v *status.VolumeReport) *v1.VolumeReport {
@@ -237,8 +237,8 @@ func reportOf(m *v1.NodeReport) *status.Report {
 	return &status.Report{
 		Node: replication.NodeID(m.Node), Version: m.Version, Started: Time(m.Started), Ready: m.Ready,
 		Pool: poolOf(m.Pool), Scrub: scrubOf(m.Scrub),
-		DataDir: roomOf(m.DataDirBytes, m.DataDirFreeBytes),
-		Closed:  each(m.ClosedAddresses, closedOf), Clock: Time(m.Clock),
+		DataDir: roomOf(m.DataDirBytes, m.DataDirFreeBytes), Stalled: m.DataDirStalled,
+		Closed: each(m.ClosedAddresses, closedOf), Clock: Time(m.Clock),
 		Devices: each(m.Devices, deviceOf), Sessions: each(m.Sessions, sessionOf),
 		Volumes: each(m.Volumes, func(v **v1.VolumeReport) status.VolumeReport {
 			r := *v

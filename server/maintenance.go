@@ -74,7 +74,7 @@ func (mt *Maintenance) hurtBy(state *cluster.State, s *status.Status, node *clus
 	}
 	gone := []replication.NodeID{node.ID}
 	for _, m := range s.Nodes {
-		if m.State == status.NodeDown || m.Mode == status.ModeMaintenance { // it may stop at any moment
+		if !m.Votes() || m.Mode == status.ModeMaintenance { // it may stop at any moment
 			gone = append(gone, m.ID)
 		}
 	}

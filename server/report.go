@@ -30,7 +30,7 @@ func reduction(s *lsfs.Stats, m lsfs.MergeStatus) status.Reduction {
 func (n *Node) Report(context.Context) (*status.Report, error) {
 	r := &status.Report{Node: n.cluster.Self(), Version: Build().Version, Started: n.started, Ready: n.ready.Load(),
 		Clock: time.Now()}
-	r.DataDir, r.Closed = roomOf(n.config.DataDir), n.closed.all()
+	r.DataDir, r.Stalled, r.Closed = roomOf(n.config.DataDir), n.cluster.Stalled(), n.closed.all()
 	if n.store == nil {
 		return r, nil
 	}

@@ -199,9 +199,11 @@ type NodeReport struct {
 	DataDirFreeBytes uint64                 `protobuf:"varint,62,opt,name=data_dir_free_bytes,json=dataDirFreeBytes,proto3" json:"data_dir_free_bytes,omitempty"`
 	ClosedAddresses  []*ClosedAddress       `protobuf:"bytes,63,rep,name=closed_addresses,json=closedAddresses,proto3" json:"closed_addresses,omitempty"`
 	// The time by the node's clock.
-	Clock         *timestamppb.Timestamp `protobuf:"bytes,64,opt,name=clock,proto3" json:"clock,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Clock *timestamppb.Timestamp `protobuf:"bytes,64,opt,name=clock,proto3" json:"clock,omitempty"`
+	// A write to the node's data directory hangs.
+	DataDirStalled bool `protobuf:"varint,65,opt,name=data_dir_stalled,json=dataDirStalled,proto3" json:"data_dir_stalled,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *NodeReport) Reset() {
@@ -323,6 +325,13 @@ func (x *NodeReport) GetClock() *timestamppb.Timestamp {
 		return x.Clock
 	}
 	return nil
+}
+
+func (x *NodeReport) GetDataDirStalled() bool {
+	if x != nil {
+		return x.DataDirStalled
+	}
+	return false
 }
 
 type VolumeReport struct {
@@ -568,7 +577,7 @@ const file_peers_proto_rawDesc = "" +
 	"\x04turn\x18\x05 \x01(\x04R\x04turn\",\n" +
 	"\x14SnapshotStepResponse\x12\x14\n" +
 	"\x05found\x18\x01 \x01(\bR\x05found\"\x0f\n" +
-	"\rReportRequest\"\xb5\x04\n" +
+	"\rReportRequest\"\xdf\x04\n" +
 	"\n" +
 	"NodeReport\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x18\n" +
@@ -583,7 +592,8 @@ const file_peers_proto_rawDesc = "" +
 	"\x0edata_dir_bytes\x18= \x01(\x04R\fdataDirBytes\x12-\n" +
 	"\x13data_dir_free_bytes\x18> \x01(\x04R\x10dataDirFreeBytes\x12D\n" +
 	"\x10closed_addresses\x18? \x03(\v2\x19.twinsan.v1.ClosedAddressR\x0fclosedAddresses\x120\n" +
-	"\x05clock\x18@ \x01(\v2\x1a.google.protobuf.TimestampR\x05clock\"\x87\x04\n" +
+	"\x05clock\x18@ \x01(\v2\x1a.google.protobuf.TimestampR\x05clock\x12(\n" +
+	"\x10data_dir_stalled\x18A \x01(\bR\x0edataDirStalled\"\x87\x04\n" +
 	"\fVolumeReport\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12\x14\n" +

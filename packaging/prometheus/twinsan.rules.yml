@@ -242,6 +242,14 @@ groups:
           cause: A reference count was too low
           risk: The pool frees no space until a scrub has verified all counts
           action: twinsan scrub start NODE --full-speed
+      - alert: TwinsanDataDirStalled
+        expr: 'max without (instance) (twinsan_problems{code="data-dir-stalled"}) > 0'
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          cause: The disk with the data directory of a node does not answer
+          risk: The node cannot vote; the failure of another node may stop all I/O
+          action: 'Look at the system disk of the node: journalctl -k'
       - alert: TwinsanDataDirFull
         expr: 'max without (instance) (twinsan_problems{code="data-dir-full"}) > 0'
         for: 5m

@@ -171,6 +171,9 @@ func (c *Cluster) storeFailed(err error) {
 	c.fatal(err)
 }
 
+// Stalled says whether a write of this member's log hangs. Meanwhile the member neither votes nor leads.
+func (c *Cluster) Stalled() bool { return c.store.Stalled() != nil }
+
 // Identity returns the identity of this node.
 func (c *Cluster) Identity() Identity { return *c.id }
 

@@ -73,3 +73,35 @@ func TestFarewell(t *testing.T) {
 	}
 	l.agree()
 }
+
+// TestLeadersDiskHangs: the others elect a leader and go on. The member follows again when its disk answers.
+func TestLeadersDiskHangs(t *testing.T) {
+	t.Parallel()
+	l, a, b, _ := full(t)
+	var hangs atomic.Bool
+	answers := make(chan struct{})
+	l.fault = func(_, what string) error {
+		if hangs.Load() && strings.HasPrefix(what, "write") {
+			<-answers
+		}
+		return nil
+	}
+	l.crash("a")
+	a = l.open("a", a.cfg)
+	l.ready(a)
+	eventually(t, "a leads", func() bool {
+		if now := l.leader(); now != a {
+			_ = now.transfer(a.Self())
+		}
+		return a.raft.State() == raft.Leader
+	})
+	hangs.Store(true)
+	if err := b.AddEvent(testContext(t), Info, "x", "y"); err != nil || !a.Stalled() {
+		t.Errorf("stalled %v: %v", a.Stalled(), err)
+	}
+	close(answers)
+	l.agree()
+	if a.Stalled() {
+		t.Error("the disk answers, and counts as stalled")
+	}
+}

@@ -175,6 +175,7 @@ func (c *Cluster) newRaft(snaps raft.SnapshotStore, rlog *raftLog, abstains bool
 		Stream: c.layer, MaxPool: 3, Timeout: raftIOTimeout, Logger: rlog.Named("net"),
 		MsgpackUseNewTimeFormat: true,
 	}))
+	c.trans.stalled = c.store.Stalled
 	conf := raft.DefaultConfig()
 	conf.LocalID = raftID(c.id.Node)
 	conf.HeartbeatTimeout = c.electionTimeout()

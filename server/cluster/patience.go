@@ -16,6 +16,7 @@ import (
 // AppendEntries implements raft.Transport.
 func (t *promptTransport) AppendEntries(id raft.ServerID, to raft.ServerAddress, m *raft.AppendEntriesRequest,
 	answer *raft.AppendEntriesResponse) error {
+	t.awaitDisk()
 	if !isHeartbeat(m) {
 		t.awaitMember(id)
 		_, removed := t.standing(id, m.Term)

@@ -9,13 +9,15 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// promptTransport is raft's transport with three additions. This node can make its own raft stand for election at once,
+// promptTransport is raft's transport with four additions. This node can make its own raft stand for election at once,
 // by the message with which a leader hands over. While the node abstains (anew.go), its raft gets no messages of
-// elections. And a member that comes back learns at once what was decided (patience.go).
+// elections. And a member that comes back learns at once what was decided (patience.go). A
+// leader whose disk hangs falls silent (awaitDisk).
 type promptTransport struct {
 	*raft.NetworkTransport
 	rpcs     chan raft.RPC
 	abstains atomic.Bool
+	stalled  func() <-chan struct{} // raftstore.Store.Stalled; nil: there is no store
 	// leads says whether this node leads in a term, and where in the log a server was removed (0: it is a member); nil
 	// before raft runs.
 	leads atomic.Pointer[func(server raft.ServerID, term uint64) (leads bool, removed uint64)]
@@ -72,6 +74,17 @@ func refuseElection(command any) any {
 	return nil
 }
 
+// awaitDisk holds a leader's message back while a write of its log hangs. raft decides nothing meanwhile, but its
+// messages would go on, and keep the other members from electing a leader that can.
+func (t *promptTransport) awaitDisk() {
+	if t.stalled == nil {
+		return
+	}
+	if done := t.stalled(); done != nil {
+		<-done
+	}
+}
+
 // Pipelines work around a fault of raft 1.8.0. A leader that is deposed while it sends may wait in a pipeline for
 // ever, and raft's shutdown then waits too. pipelineDecode ends with the first answer of a later term. Nothing takes
 // further answers, so decodeResponses blocks, and with it AppendEntries. Closing the pipeline ends all of them, so this
@@ -98,6 +111,13 @@ func (t *promptTransport) AppendEntriesPipeline(id raft.ServerID,
 	own := &pipeline{p, t}
 	t.pipelines[own] = struct{}{}
 	return own, nil
+}
+
+// AppendEntries implements raft.AppendPipeline.
+func (p *pipeline) AppendEntries(m *raft.AppendEntriesRequest,
+	answer *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+	p.of.awaitDisk()
+	return p.AppendPipeline.AppendEntries(m, answer)
 }
 
 // Close implements raft.AppendPipeline.

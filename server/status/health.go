@@ -28,7 +28,7 @@ func Merge(s *Status, replies map[replication.NodeID]reply) {
 			n.State = NodeUp
 		}
 		n.Version, n.Started, n.Pool, n.Scrub = r.Report.Version, r.Report.Started, r.Report.Pool, r.Report.Scrub
-		n.DataDir = r.Report.DataDir
+		n.DataDir, n.Stalled = r.Report.DataDir, r.Report.Stalled
 		n.Missing = missingBytes(r.Report.Devices)
 		n.Sessions = len(r.Report.Sessions)
 		for _, v := range r.Report.Volumes {
@@ -37,7 +37,7 @@ func Merge(s *Status, replies map[replication.NodeID]reply) {
 	}
 	s.VotersUp = 0
 	for _, n := range s.Nodes {
-		if n.Voter && n.State != NodeDown {
+		if n.Votes() {
 			s.VotersUp++
 		}
 	}

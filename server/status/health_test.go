@@ -111,6 +111,9 @@ func TestMerge(t *testing.T) {
 			r[3].Report.DataDir = &Room{Size: 1 << 30, Free: 1 << 20}
 		},
 			Degraded, VolumeOnline, []string{"data-dir-full"}},
+		{"data directory that hangs", func(_ *Status, r map[replication.NodeID]reply) {
+			r[3].Report.Stalled = true
+		}, Degraded, VolumeOnline, []string{"data-dir-stalled"}},
 		{"device that damages", func(_ *Status, r map[replication.NodeID]reply) {
 			r[1].Report.Devices = []Device{{Node: "a", Path: "/dev/sdb", State: "ok", Damaged: 4056}}
 		}, Healthy, VolumeOnline, []string{"device-damages"}},

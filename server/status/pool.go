@@ -16,11 +16,17 @@ const (
 	dataDirFull = 32 << 20
 )
 
-// poolProblems reports what is wrong with the space of a node.
+// poolProblems reports what is wrong with the data directory of a node, and with the space of its pool.
 func poolProblems(n *Member) []Problem {
 	var list []Problem
 	add := func(severity Health, code, cause, risk, remedy string) {
 		list = append(list, Problem{severity, code, "node " + n.Name, cause, risk, remedy})
+	}
+	if n.Stalled {
+		add(Degraded, "data-dir-stalled",
+			fmt.Sprintf("the disk with the data directory of node %s does not answer", n.Name),
+			"the node cannot vote, and follows no change of the cluster",
+			"look at its system disk; on "+n.Name+": journalctl -k")
 	}
 	if d := n.DataDir; d != nil && d.Free < DataDirLow {
 		severity := Healthy

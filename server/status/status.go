@@ -158,7 +158,11 @@ type Member struct {
 	DataDir *Room  // nil: no answer
 	Missing uint64 // bytes of blocks that lost devices held, and that are not fetched again yet
 	Silent  bool   // it runs, and does not report; its State is NodeDown
+	Stalled bool   // a write to its data directory hangs
 }
+
+// Votes says whether the member counts for a quorum now.
+func (m *Member) Votes() bool { return m.Voter && m.State != NodeDown && !m.Stalled }
 
 // Service says whether a node is in service, or leaves it.
 type Service struct {
@@ -481,6 +485,7 @@ type Report struct {
 	Volumes  []VolumeReport
 	Scrub    *Scrub // nil on a witness
 	DataDir  *Room  // of its data directory
+	Stalled  bool   // a write there hangs
 	Closed   []ClosedAddress
 	Clock    time.Time // what the clock of the node shows; zero: an older program does not say it
 }

@@ -7,7 +7,9 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"syscall"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
@@ -41,6 +43,8 @@ type Store struct {
 	fatal func(error)
 	// Fault is for tests. It runs before each operation, which fails with its error; nil: none.
 	Fault func(what string) error
+
+	writing atomic.Pointer[logWrite] // nil: no write of the log is under way
 
 	mu     sync.Mutex
 	failed error
@@ -235,7 +239,29 @@ func (s *Store) StoreLogs(l []*raft.Log) error {
 	for i := range l {
 		list[i] = summed(l[i])
 	}
+	w := &logWrite{time.Now(), make(chan struct{})}
+	s.writing.Store(w)
+	defer close(w.done)
+	defer s.writing.Store(nil)
 	return s.do("write log", func() error { return s.wal.StoreLogs(list) })
+}
+
+// logWrite is a write of the log. raft makes one at a time.
+type logWrite struct {
+	began time.Time
+	done  chan struct{}
+}
+
+// stalledAfter is how long a write of the log may take before the disk counts as hung. Hosts wait 25 s for a decision,
+// and an election has to fit into the rest.
+const stalledAfter = 10 * time.Second
+
+// Stalled returns nil unless a write of the log hangs. Then it returns a channel that is closed when the write ends.
+func (s *Store) Stalled() <-chan struct{} {
+	if w := s.writing.Load(); w != nil && time.Since(w.began) >= stalledAfter {
+		return w.done
+	}
+	return nil
 }
 
 // DeleteRange implements raft.LogStore. When raft shortens the log after a new snapshot, the entries after the oldest
