@@ -32,7 +32,7 @@ func (n *Node) serveFetch(l *link.Link, h wire.Header, fp dedup.Fingerprint, ind
 	id, start := vol.ID(h.Volume), vol.BlockNo(h.Epoch-1)
 	blocks, err := make([]dedup.Block, 1), error(nil)
 	if index != nil {
-		blocks, _, err = n.storedAt(id, start, index)
+		blocks, err = n.storedAt(id, start, index)
 	} else {
 		index = []uint32{0}
 		blocks[0], err = n.pool.ReadFingerprint(n.ctx, &fp, make([]byte, blockSize))
@@ -48,29 +48,27 @@ func (n *Node) serveFetch(l *link.Link, h wire.Header, fp dedup.Fingerprint, ind
 	l.Reply(h, meta, data)
 }
 
-// storedAt reads blocks from a replica or snapshot here. whole is true for a replica that is not being filled.
-func (n *Node) storedAt(id vol.ID, start vol.BlockNo, index []uint32) (blocks []dedup.Block, whole bool, err error) {
+// storedAt reads blocks from a replica or snapshot here.
+func (n *Node) storedAt(id vol.ID, start vol.BlockNo, index []uint32) ([]dedup.Block, error) {
 	var source chunkSource
-	c := n.pool.Copy(id)
-	if c != nil {
+	if c := n.pool.Copy(id); c != nil {
 		source = c
 	} else if s := n.pool.Snapshot(id); s != nil {
 		source = s
 	} else {
-		return nil, false, lsfs.ErrNotFound
+		return nil, lsfs.ErrNotFound
 	}
-	blocks = make([]dedup.Block, len(index))
-	err = source.ReadChosen(n.ctx, start, index, blocks, make([]byte, len(index)*blockSize))
-	return blocks, c != nil && !c.Meta().Inconsistent, err
+	blocks := make([]dedup.Block, len(index))
+	return blocks, source.ReadChosen(n.ctx, start, index, blocks, make([]byte, len(index)*blockSize))
 }
 
 // intactAt reads a block from its place here, and returns it if the fingerprint is the right one.
 func (n *Node) intactAt(id vol.ID, block vol.BlockNo, fp dedup.Fingerprint) (dedup.Block, error) {
-	one, whole, err := n.storedAt(id, block, []uint32{0})
+	one, err := n.storedAt(id, block, []uint32{0})
 	if err != nil {
 		return dedup.Block{}, err
 	}
-	if fp == anyContent && whole {
+	if c := n.pool.Copy(id); fp == anyContent && c != nil && !c.Meta().Inconsistent {
 		return one[0], nil
 	}
 	if one[0].Fingerprint != fp || one[0].Encoding == dedup.Zero {
