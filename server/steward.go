@@ -220,7 +220,7 @@ func (w *steward) expire(ctx context.Context, state *cluster.State, st *stewardS
 		st.clocks.doubt = fmt.Errorf("deleted volumes stay although their time is over: %w", err)
 		return st.clocks.doubt
 	}
-	if state, err = w.find.newest(ctx); err != nil { // nothing is destroyed by an old state
+	if state, err = w.find.newest(ctx); err != nil { // a volume may have been restored meanwhile
 		return err
 	}
 	var trouble error

@@ -11,8 +11,8 @@ import (
 
 // promptTransport is raft's transport with four additions. This node can make its own raft stand for election at once,
 // by the message with which a leader hands over. While the node abstains (anew.go), its raft gets no messages of
-// elections. And a member that comes back learns at once what was decided (patience.go). A
-// leader whose disk hangs falls silent (awaitDisk).
+// elections. A member that comes back learns at once what was decided (patience.go). A leader whose disk hangs
+// falls silent (awaitDisk).
 type promptTransport struct {
 	*raft.NetworkTransport
 	rpcs     chan raft.RPC

@@ -29,6 +29,9 @@ func newFileSystem(t *testing.T) *fileSystem {
 	if err == nil {
 		err = f.mount()
 	}
+	if errors.Is(err, unix.EPERM) {
+		t.Skip("it may not mount: ", err)
+	}
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -47,7 +47,7 @@ func (r *rig) cutPower() {
 }
 
 // TestPowerCut is a power failure of the site, in which the members lose what their file systems have not written:
-// of raft's log, the catalogue, their records and their pools. It comes right after commands, whose effects must stay.
+// of raft's log, their records and their pools. It comes right after a command, whose effect must stay.
 func TestPowerCut(t *testing.T) {
 	t.Parallel()
 	scenario(t)
