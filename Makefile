@@ -46,7 +46,7 @@ UNIT_PACKAGES    := $(PACKAGES)
 # Prompt packages with tests that the race detector leaves out (lab.Race).
 TWICE_PACKAGES   := ./backup ./server/iscsi
 
-.PHONY: help build demo test lint format vulnerabilities unit race fuzz sim sim-short sim-test sim-race sim-hours mutants beside e2e e2e-tools e2e-short e2e-upgrade conformance guest screenshots kills crash models rot bench bench-ha bench-space bench-open bench-budget bench-64t bench-snapshots bench-writes bench-backups bench-corpus soak package package-test manuals install gen clean FORCE
+.PHONY: help build demo test test-tools test-prompt test-lint test-sim beside lint format vulnerabilities unit race fuzz sim sim-short sim-test sim-race sim-hours mutants e2e e2e-short e2e-upgrade conformance guest screenshots kills crash models rot bench bench-ha bench-space bench-open bench-budget bench-64t bench-snapshots bench-writes bench-backups bench-corpus soak package package-test manuals install gen clean FORCE
 
 ## build: the one binary, bin/twinsan
 build: bin/twinsan
@@ -72,28 +72,37 @@ demo:
 # Each test runs once, under the race detector where goroutines share memory. Those of prompt packages wait more than
 # they work, so many run side by side. The store's run twice: the detector makes its seeds slow, so it gets fewer.
 test:
-	$(MAKE) --no-print-directory -j 2 e2e-tools format bin/twinsan-checked
+	$(MAKE) --no-print-directory -j 2 test-tools format bin/twinsan-checked
 	$(MAKE) --no-print-directory unit UNIT_PACKAGES="$$(comm -23 <($(GO) list ./... | sort) <($(GO) list $(RACE_PACKAGES) | sort) | xargs) $(TWICE_PACKAGES)"
-	$(MAKE) --no-print-directory race RACE_PACKAGES='$(PROMPT_PACKAGES)' RACE_FLAGS='-tags invariants -parallel 6'
-	$(MAKE) --no-print-directory -j 2 e2e-short beside
+	$(MAKE) --no-print-directory -j 4 test-prompt test-lint
 
-e2e-tools:
+test-tools:
 	tests/install.sh e2e
+	tests/install.sh race
 
-# End-to-end tests often wait for their nodes. The rest of "make test" runs meanwhile, on processor time that they leave.
-# The simulator comes last, because it alone keeps all processors busy to its end.
-beside:
+# Targets that one line names run side by side, here and in beside: they share the four jobs of test.
+test-prompt:
+	$(MAKE) --no-print-directory race RACE_PACKAGES='$(PROMPT_PACKAGES)' RACE_FLAGS='-tags invariants -parallel 6'
+	$(MAKE) --no-print-directory e2e-short beside
+
+# Tests often wait for their nodes. The rest of "make test" runs meanwhile, on processor time that they leave. Only lint
+# begins early: the race detector leaves so little that tests would reach their time limits.
+test-lint:
 	chrt --idle 0 $(MAKE) --no-print-directory lint
+
+beside:
 	chrt --idle 0 $(MAKE) --no-print-directory unit UNIT_PACKAGES='$(PATIENT_PACKAGES)'
-	chrt --idle 0 $(MAKE) --no-print-directory race RACE_PACKAGES='$(PATIENT_PACKAGES)'
-	chrt --idle 0 $(MAKE) --no-print-directory mutants
-	chrt --idle 0 $(MAKE) --no-print-directory sim-short
+	chrt --idle 0 $(MAKE) --no-print-directory race test-sim RACE_PACKAGES='$(PATIENT_PACKAGES)'
+
+test-sim:
+	$(MAKE) --no-print-directory sim-short
+	$(MAKE) --no-print-directory mutants
 
 ## lint: gofmt, 120 columns, go vet, staticcheck, allowed imports; warnings are errors
 lint: format
 	$(GO) vet -tags invariants,e2e $(PACKAGES)
 	$(GO) vet -tags invariants,simruntime ./tests/sim/...
-	$(GO) tool staticcheck -tags invariants,e2e $(PACKAGES)
+	GOGC=400 GOMEMLIMIT=4GiB $(GO) tool staticcheck -tags invariants,e2e $(PACKAGES)
 	$(GO) test ./tests/edges
 
 # The part of lint that takes no time.
