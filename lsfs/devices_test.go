@@ -566,6 +566,9 @@ func TestManyDevices(t *testing.T) {
 		leaving = append(leaving, deviceAt(t, s, fmt.Sprintf("disk%d", i)).ID)
 	}
 	mustTakeOut(t, s, leaving...)
+	if n := len(s.Devices()); n != format.DevicesMax-20 {
+		t.Fatalf("%d devices are left", n)
+	}
 	mustEqual(t, s.Volume(1), h.at(vol.Seq(len(h.steps))))
 	mustCheck(t, s)
 	mustClose(t, s)

@@ -77,10 +77,7 @@ func TestReadChosen(t *testing.T) {
 func readStored(v *Volume, start vol.BlockNo, n int) (blocks []dedup.Block, err error) {
 	blocks = make([]dedup.Block, n)
 	for part := range slices.Chunk(blocks, readBlocks) {
-		index := make([]uint32, len(part))
-		for i := range index {
-			index[i] = uint32(i)
-		}
+		index := adjacent(uint32(len(part)))
 		buf := make([]byte, len(part)*dedup.BlockSize)
 		if err := v.ReadChosen(context.Background(), start, index, part, buf); err != nil {
 			return nil, err

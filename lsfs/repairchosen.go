@@ -8,8 +8,8 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// RepairChosen is for blocks that were just read together, of which many may be damaged. index lists their distances
-// from start. It replaces each one that is not in the cache by a copy from donor, and returns how many it has replaced.
+// RepairChosen repairs the blocks start+index[k] after a read of them has failed. Every block that is not in the cache
+// gets a copy from donor. RepairChosen returns the number of replaced blocks.
 // It does not read the blocks to tell the damaged ones: a device may take seconds to refuse each, and serves nobody
 // meanwhile. Copies for which there is no room go into the cache. Blocks without a copy stay as they are.
 func (v *Volume) RepairChosen(ctx context.Context, start vol.BlockNo, index []uint32, donor Donor) (replaced int,

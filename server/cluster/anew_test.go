@@ -77,12 +77,7 @@ func TestDamagedNodeLearns(t *testing.T) {
 			t.Error(err)
 		}
 		// It stands for election as before.
-		eventually(t, name+" leads", func() bool {
-			if now := l.leader(); now != m {
-				_ = now.transfer(m.Self())
-			}
-			return m.raft.State() == raft.Leader
-		})
+		l.makeLeader(m)
 		l.crash(name)
 		l.ready(l.restart(name))
 	}

@@ -10,6 +10,17 @@ import (
 	"github.com/hashicorp/raft"
 )
 
+// makeLeader hands the leadership to a member.
+func (l *lab) makeLeader(m *member) {
+	l.t.Helper()
+	eventually(l.t, m.id.Name+" leads", func() bool {
+		if now := l.leader(); now != m {
+			_ = now.transfer(m.Self())
+		}
+		return m.raft.State() == raft.Leader
+	})
+}
+
 // A member whose store has failed takes no part in raft any more, and has another one
 // record why, whether it led or not.
 func TestFarewell(t *testing.T) {
@@ -37,12 +48,7 @@ func TestFarewell(t *testing.T) {
 		victim = l.open(name, cfg)
 		l.ready(victim)
 		if leads {
-			eventually(t, name+" leads", func() bool {
-				if now := l.leader(); now != victim {
-					_ = now.transfer(victim.Self())
-				}
-				return victim.raft.State() == raft.Leader
-			})
+			l.makeLeader(victim)
 		}
 		fails.Store(&name)
 		// Somebody's command: it may be answered or not.
@@ -89,12 +95,7 @@ func TestLeadersDiskHangs(t *testing.T) {
 	l.crash("a")
 	a = l.open("a", a.cfg)
 	l.ready(a)
-	eventually(t, "a leads", func() bool {
-		if now := l.leader(); now != a {
-			_ = now.transfer(a.Self())
-		}
-		return a.raft.State() == raft.Leader
-	})
+	l.makeLeader(a)
 	hangs.Store(true)
 	if err := b.AddEvent(testContext(t), Info, "x", "y"); err != nil || !a.Stalled() {
 		t.Errorf("stalled %v: %v", a.Stalled(), err)

@@ -16,27 +16,32 @@ const (
 	dataDirFull = 32 << 20
 )
 
-// poolProblems reports what is wrong with the data directory of a node, and with the space of its pool.
-func poolProblems(n *Member) []Problem {
-	var list []Problem
-	add := func(severity Health, code, cause, risk, remedy string) {
-		list = append(list, Problem{severity, code, "node " + n.Name, cause, risk, remedy})
-	}
+// dataDirProblems reports a data directory that hangs or fills.
+func dataDirProblems(n *Member) (list []Problem) {
 	if n.Stalled {
-		add(Degraded, "data-dir-stalled",
+		list = append(list, Problem{Degraded, "data-dir-stalled", "node " + n.Name,
 			fmt.Sprintf("the disk with the data directory of node %s does not answer", n.Name),
 			"the node cannot vote, and follows no change of the cluster",
-			"look at its system disk; on "+n.Name+": journalctl -k")
+			"look at its system disk; on " + n.Name + ": journalctl -k"})
 	}
 	if d := n.DataDir; d != nil && d.Free < DataDirLow {
 		severity := Healthy
 		if d.Free < dataDirFull {
 			severity = Degraded
 		}
-		add(severity, "data-dir-full", fmt.Sprintf("the file system with the data directory of node %s has %s left",
-			n.Name, vol.Size(d.Free)),
-			"when it is full the node stops", "free some space there; what uses it on "+n.Name+
-				": du -x --max-depth=2 on data-dir")
+		list = append(list, Problem{severity, "data-dir-full", "node " + n.Name,
+			fmt.Sprintf("the file system with the data directory of node %s has %s left", n.Name, vol.Size(d.Free)),
+			"when it is full the node stops",
+			"free some space there; what uses it on " + n.Name + ": du -x --max-depth=2 on data-dir"})
+	}
+	return list
+}
+
+// poolProblems reports what is wrong with the space of a node's pool.
+func poolProblems(n *Member) []Problem {
+	var list []Problem
+	add := func(severity Health, code, cause, risk, remedy string) {
+		list = append(list, Problem{severity, code, "node " + n.Name, cause, risk, remedy})
 	}
 	p := n.Pool
 	if p == nil {

@@ -125,7 +125,7 @@ func nodeProblems(s *Status, n *Member) []Problem {
 			"the failure of the other node stops I/O until this one takes over", "twinsan node resume "+n.Name)
 	}
 	list = append(list, scrubProblems(n)...)
-	return append(list, poolProblems(n)...)
+	return slices.Concat(list, dataDirProblems(n), poolProblems(n))
 }
 
 func volumeProblems(s *Status, v *Volume) []Problem {
