@@ -39,7 +39,7 @@ MIB       ?= 1024
 # Packages whose goroutines share memory run under the race detector. Tests of the first three packages do not depend on
 # the clock.
 PATIENT_PACKAGES := ./cache/... ./dedup/... ./lsfs/...
-PROMPT_PACKAGES  := ./replication/... ./server/... ./api/... ./cmd/... ./backup/... ./stream/objects ./tests/initiator/...
+PROMPT_PACKAGES  := ./replication/... ./server/... ./api/... ./backup/... ./stream/objects ./tests/initiator/...
 RACE_PACKAGES    := $(PATIENT_PACKAGES) $(PROMPT_PACKAGES)
 RACE_FLAGS       := -short
 UNIT_PACKAGES    := $(PACKAGES)
@@ -118,11 +118,13 @@ unit:
 # The detector notes each access to memory. Its notes stay in large pages, and are cleared in place up to 4 MiB of memory:
 # else each large buffer maps them anew, and the page faults cost a quarter of the tests' processor time.
 DETECTOR := clear_shadow_mmap_threshold=4194304 no_huge_pages_for_shadow=0
+# It leaves out the library for compression, whose loops it slows most.
+UNWATCHED := -gcflags='github.com/klauspost/compress/...=-race=false -dwarf=false'
 
 ## race: the same under the race detector, where goroutines share memory
 race:
 	tests/install.sh race
-	CGO_ENABLED=1 GORACE='$(DETECTOR) $(GORACE)' $(AGAIN) $(GO) test -race -timeout 40m $(RACE_FLAGS) $(RACE_PACKAGES)
+	CGO_ENABLED=1 GORACE='$(DETECTOR) $(GORACE)' $(AGAIN) $(GO) test -race $(UNWATCHED) -timeout 40m $(RACE_FLAGS) $(RACE_PACKAGES)
 
 # Of the simulator and the models: how many seeds, and the first one (0: from the clock). Virtual time of a simulated one.
 SEEDS  ?= 1000

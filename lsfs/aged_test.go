@@ -46,6 +46,7 @@ func agedContent(block uint64) []byte { return small(1 + block%(agedBlocks-agedR
 // TestAgedPool: whatever walks the identities takes time and RAM by what the pool holds, not by what was ever written.
 // Anything else does not end here.
 func TestAgedPool(t *testing.T) {
+	oneClient(t)
 	for name, use := range map[string]func(t *testing.T, r *rig, s *Store) *Store{
 		"scrub": func(t *testing.T, _ *rig, s *Store) *Store {
 			s.rooms().phases.refs.least = 1

@@ -4,14 +4,12 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
-	"errors"
 	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
 
-	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
 	"github.com/twinsan/twinsan/vol"
 )
@@ -44,49 +42,13 @@ func TestCloneModel(t *testing.T) {
 		w.create(t, s)
 		w.create(t, s)
 		c := newClient(t, s)
-		var readers sync.WaitGroup
-		var stop chan struct{}
-		read := func() {
-			stop = make(chan struct{})
-			rng := rand.New(rand.NewPCG(seed, rng.Uint64()))
-			readers.Add(1)
-			go func(s *Store, stop chan struct{}) {
-				defer readers.Done()
-				buf := make([]byte, 8*dedup.BlockSize)
-				for {
-					select {
-					case <-stop:
-						return
-					default:
-					}
-					ids := s.Volumes()
-					v := s.Volume(ids[rng.IntN(len(ids))])
-					if v == nil {
-						continue
-					}
-					off := rng.Uint64N(1000) * dedup.BlockSize
-					if rng.IntN(3) == 0 {
-						off += uint64(AnnexStart) * dedup.BlockSize
-					}
-					if !v.TryRead(off, buf) {
-						if err := v.Read(ctx, off, buf); err != nil {
-							if errors.Is(err, ErrNoVolume) || errors.Is(err, ErrRange) {
-								continue
-							}
-							t.Error(err)
-							return
-						}
-					}
-					for b := buf; len(b) > 0; b = b[dedup.BlockSize:] {
-						if !bytes.Equal(b[:dedup.BlockSize], small(binary.LittleEndian.Uint64(b))) {
-							t.Error("a mixed block")
-							return
-						}
-					}
-				}
-			}(s, stop)
-		}
-		quiet := func() { close(stop); readers.Wait() }
+		beside := readingHosts{count: 1, blocks: 8,
+			place: func(rng *rand.Rand, _ *Volume) vol.BlockNo {
+				return []vol.BlockNo{0, 0, AnnexStart}[rng.IntN(3)] + vol.BlockNo(rng.Uint64N(1000))
+			},
+			whole: func(b []byte) bool { return bytes.Equal(b, small(binary.LittleEndian.Uint64(b))) }}
+		var quiet func()
+		read := func() { quiet = beside.start(t, s, rng.Uint64()) }
 		// Between looking at an operation and applying it there is a write to a device.
 		starve := func() {
 			s := s
@@ -208,6 +170,7 @@ func TestCloneModel(t *testing.T) {
 // clones, some of which are cut by checkpoints: each operation is there or not, and
 // replay from any checkpoint comes to the same.
 func TestCrashInClones(t *testing.T) {
+	oneClient(t)
 	t.Parallel()
 	eachSeed(t, 3, func(t *testing.T, seed uint64) {
 		w := &world{rng: rand.New(rand.NewPCG(seed, 6)), vols: map[vol.ID]*plane{}, many: 300}

@@ -129,6 +129,7 @@ func TestRepairTakesOnlyTheBlock(t *testing.T) {
 // TestBadSectorInLongRead: one I/O reads many blocks and the gaps between them, and fails as a whole for a bad sector.
 // Only the blocks on that sector count as damaged. When these are repaired, the read succeeds.
 func TestBadSectorInLongRead(t *testing.T) {
+	oneClient(t)
 	eachSeed(t, 40, func(t *testing.T, seed uint64) {
 		rng := testRand(seed)
 		r, s, intact := mixedPool(t, seed, rng)

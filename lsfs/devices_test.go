@@ -312,6 +312,7 @@ func TestDeviceRefusals(t *testing.T) {
 // writes beside it, and a replacement, and looks at what a start makes of it with the
 // devices that the node knew at that moment.
 func TestDeviceCrash(t *testing.T) {
+	oneClient(t)
 	t.Parallel()
 	eachSeed(t, 1, func(t *testing.T, seed uint64) {
 		ctx := context.Background()

@@ -112,6 +112,7 @@ func directoryOf(s *Store) (list []format.Extent) {
 // from the checkpoint before and the log, without loss, and says so; it goes on, and
 // can be opened again. With both roots damaged it does not open.
 func TestDamagedRootFallsBack(t *testing.T) {
+	oneClient(t)
 	t.Parallel()
 	eachSeed(t, 4, func(t *testing.T, seed uint64) {
 		for _, what := range []string{"root", "directory", "both"} {

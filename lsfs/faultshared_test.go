@@ -115,6 +115,7 @@ func (x *snapped) mustWaitAtMost(most int, what string, work func()) {
 // TestSnapshotPagesAreReadTogether: the work that a snapshot causes takes fewer rounds of reads than the map has
 // leaves. The time is simulated.
 func TestSnapshotPagesAreReadTogether(t *testing.T) {
+	oneClient(t)
 	for _, families := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			x := newSnapped(t, 64, 8192, families)

@@ -233,6 +233,7 @@ func TestGroupReadsAhead(t *testing.T) {
 // it is while all members live, and packs the living members of other groups anew. Clones and snapshots hold members, a
 // start after a crash finds all of it, and the last member takes the group along.
 func TestGroupLife(t *testing.T) {
+	oneClient(t)
 	const blocks = 1024
 	r, s := groupRig(t, blocks, 48<<20)
 	ctx := context.Background()
@@ -606,6 +607,7 @@ func TestRaiseRoot(t *testing.T) {
 // TestGroupTiers: blocks that move to capacity go there in groups. A member that is read again and again comes back by
 // itself, and the others stay; when the device is lost each member is repaired by itself.
 func TestGroupTiers(t *testing.T) {
+	oneClient(t)
 	ctx := context.Background()
 	const blocks = 1024
 	r := newTiers(t, 32<<20, 32<<20)

@@ -123,6 +123,7 @@ func fingerprintOf(red *dedup.Reducer, n uint64) (fp dedup.Fingerprint) {
 // known by name only. No write refers to them. They move and are shared like all others, no duplicate is merged into
 // them, a power cut does not change them, and a donor heals all of them.
 func TestLostModel(t *testing.T) {
+	oneClient(t)
 	t.Parallel()
 	eachSeed(t, 6, func(t *testing.T, seed uint64) {
 		ctx := context.Background()

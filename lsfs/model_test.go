@@ -87,55 +87,14 @@ func TestModel(t *testing.T) {
 			}
 			mustCheck(t, s)
 		}
-		// Readers see whole blocks, old or new, never a mixture.
-		var readers sync.WaitGroup
-		var stop chan struct{}
-		read := func() {
-			stop = make(chan struct{})
-			for i := range 2 {
-				rng := rand.New(rand.NewPCG(seed, uint64(i)+10))
-				vols := s.Volumes()
-				readers.Add(1)
-				go func(s *Store, stop chan struct{}) {
-					defer readers.Done()
-					buf := make([]byte, 16*dedup.BlockSize)
-					for {
-						select {
-						case <-stop:
-							return
-						default:
-						}
-						v := s.Volume(vols[rng.IntN(len(vols))])
-						if v == nil {
-							continue
-						}
-						n := v.Blocks()
-						if n < 17 {
-							continue
-						}
-						off := rng.Uint64N(n-16) * dedup.BlockSize
-						if !v.TryRead(off, buf) {
-							err := v.Read(ctx, off, buf)
-							if errors.Is(err, ErrNoVolume) || errors.Is(err, ErrRange) {
-								continue
-							}
-							if err != nil {
-								t.Error(err)
-								return
-							}
-						}
-						for b := buf; len(b) > 0; b = b[dedup.BlockSize:] {
-							if n := binary.LittleEndian.Uint64(b[4000:]); n != 0 &&
-								!bytes.Equal(b[:dedup.BlockSize], pattern(n)) {
-								t.Errorf("a mixed block, partly pattern %d", n)
-								return
-							}
-						}
-					}
-				}(s, stop)
-			}
-		}
-		quiet := func() { close(stop); readers.Wait() }
+		beside := readingHosts{count: 2, blocks: 16,
+			place: func(rng *rand.Rand, v *Volume) vol.BlockNo { return vol.BlockNo(rng.Uint64N(v.Blocks() - 16)) },
+			whole: func(b []byte) bool {
+				n := binary.LittleEndian.Uint64(b[4000:])
+				return n == 0 || bytes.Equal(b, pattern(n))
+			}}
+		var quiet func()
+		read := func() { quiet = beside.start(t, s, seed) }
 		read()
 		for range 250 {
 			var ids []vol.ID

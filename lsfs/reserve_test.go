@@ -49,6 +49,7 @@ func admitted(t *testing.T, c *client, v vol.ID, seq *vol.Seq, start, end, seed 
 // TestReserveKeepsRoom: whatever another volume writes, first and between, all of the reserved one can be
 // written, twice over, after a restart too.
 func TestReserveKeepsRoom(t *testing.T) {
+	oneClient(t)
 	r, s, c, blocks := reservedRig(t)
 	one, two := vol.Seq(0), vol.Seq(0)
 	others := admitted(t, c, 2, &two, 0, 4*blocks, 2)
@@ -80,6 +81,7 @@ func TestReserveKeepsRoom(t *testing.T) {
 // TestReserveAgainstDuplicates: another volume that names the blocks of the reserved one takes them along
 // when that is overwritten, so it needs room for them.
 func TestReserveAgainstDuplicates(t *testing.T) {
+	oneClient(t)
 	_, s, c, blocks := reservedRig(t)
 	defer func() { mustClose(t, s) }()
 	one, two := vol.Seq(0), vol.Seq(0)
@@ -96,6 +98,7 @@ func TestReserveAgainstDuplicates(t *testing.T) {
 // TestReserveAndSnapshots: a snapshot of a reserved volume is refused when the volume could not be overwritten
 // beside it, and otherwise it can be, whatever others do.
 func TestReserveAndSnapshots(t *testing.T) {
+	oneClient(t)
 	_, s, c, blocks := reservedRig(t)
 	defer func() { mustClose(t, s) }()
 	one, two := vol.Seq(0), vol.Seq(0)

@@ -149,14 +149,6 @@ func newSalvageRig(t *testing.T, seed uint64, clean bool) *salvageRig {
 	return r
 }
 
-// notUnderRace skips a test that runs the same code as TestSalvage, and would take minutes.
-func notUnderRace(t *testing.T) {
-	t.Helper()
-	if lab.Race {
-		t.Skip("TestSalvage alone runs under the race detector")
-	}
-}
-
 // copyOf is the same pool on disks of its own.
 func (r *salvageRig) copyOf() *salvageRig {
 	c := &salvageRig{rig: &rig{tb: r.tb, disks: map[string]*devicetest.Disk{}, names: r.names, opts: r.opts},
@@ -397,7 +389,7 @@ func TestSalvage(t *testing.T) {
 // it can be run again, or it was through.
 func TestSalvageCut(t *testing.T) {
 	t.Parallel()
-	notUnderRace(t)
+	oneClient(t)
 	ctx := context.Background()
 	base := newSalvageRig(t, 7, false)
 	base.lose("disk0")
@@ -453,7 +445,7 @@ func TestSalvageCut(t *testing.T) {
 // right.
 func TestSalvageRot(t *testing.T) {
 	t.Parallel()
-	notUnderRace(t)
+	oneClient(t)
 	base := newSalvageRig(t, 3, true)
 	base.lose("disk2")
 	clean := base.copyOf()
@@ -487,7 +479,7 @@ func TestSalvageRot(t *testing.T) {
 // TestSalvageUnreadable: a bad sector costs only the blocks on it. A segment with very many is let go.
 func TestSalvageUnreadable(t *testing.T) {
 	t.Parallel()
-	notUnderRace(t)
+	oneClient(t)
 	base := newSalvageRig(t, 3, true)
 	base.lose("disk2")
 	want := base.copyOf().salvage(t)
@@ -514,7 +506,7 @@ func TestSalvageUnreadable(t *testing.T) {
 // TestSalvageShort fills a salvaged pool with other content: kept blocks make way for it, and writes do not fail.
 func TestSalvageShort(t *testing.T) {
 	t.Parallel()
-	notUnderRace(t)
+	oneClient(t)
 	r := newSalvageRig(t, 5, true)
 	r.lose("disk1")
 	r.salvage(t)
@@ -555,7 +547,7 @@ func TestSalvageShort(t *testing.T) {
 // TestEndSalvageTwice ends a salvage twice at once, as the cleaner and a user may: both calls succeed.
 func TestEndSalvageTwice(t *testing.T) {
 	t.Parallel()
-	notUnderRace(t)
+	oneClient(t)
 	r := newSalvageRig(t, 5, true)
 	r.lose("disk1")
 	r.salvage(t)
@@ -583,7 +575,7 @@ func TestEndSalvageTwice(t *testing.T) {
 // TestSalvageFallback damages the root that a salvage left: a start takes the one before.
 func TestSalvageFallback(t *testing.T) {
 	t.Parallel()
-	notUnderRace(t)
+	oneClient(t)
 	r := newSalvageRig(t, 6, false)
 	r.lose("disk0")
 	r.salvage(t)
@@ -714,6 +706,7 @@ func fillNoise(c *client, seq *vol.Seq, blocks int, shift uint64) {
 
 // TestSalvageCapacity loses the flash of a pool, with log and maps: what had moved to capacity is kept.
 func TestSalvageCapacity(t *testing.T) {
+	oneClient(t)
 	r := &salvageRig{rig: newTiers(t, 32<<20, 32<<20)}
 	r.persist()
 	s := r.start()
@@ -756,7 +749,7 @@ func TestSalvageCapacity(t *testing.T) {
 // metadata, and with a new disk the volumes are whole again.
 func TestSalvageTight(t *testing.T) {
 	t.Parallel()
-	notUnderRace(t)
+	oneClient(t)
 	ctx := context.Background()
 	r := &salvageRig{rig: newRig(t, 4, 24<<20, 24<<20, 24<<20)}
 	r.opts = func(c *Config) { c.ScrubInterval, c.IndexBytes = -1, 1<<20 }

@@ -161,6 +161,7 @@ func mixedPool(t *testing.T, seed uint64, rng *rand.Rand) (r *rig, s *Store, int
 // TestBadStretch spoils many sectors side by side, with headers, records, blocks or pages: they cannot be read, or hold
 // garbage. A scrub repairs all of it, and the pool is whole after a power cut right behind that scrub.
 func TestBadStretch(t *testing.T) {
+	oneClient(t)
 	eachSeed(t, 30, func(t *testing.T, seed uint64) {
 		rng := testRand(seed)
 		r, s, intact := mixedPool(t, seed, rng)

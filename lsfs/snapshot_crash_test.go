@@ -93,6 +93,7 @@ func (g *gallery) step(tb testing.TB, s *Store, c *client) {
 // step is there or not, what was half forged is gone, and replay from any checkpoint comes
 // to the same.
 func TestCrashInSnapshots(t *testing.T) {
+	oneClient(t)
 	t.Parallel()
 	eachSeed(t, 3, func(t *testing.T, seed uint64) {
 		g := newGallery(seed)

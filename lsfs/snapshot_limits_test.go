@@ -498,6 +498,7 @@ func TestRollbackUnderTrim(t *testing.T) {
 // TestSnapshotNoAllocation: a write into a volume with snapshots allocates nothing, and
 // neither does a list of changes.
 func TestSnapshotNoAllocation(t *testing.T) {
+	oneClient(t)
 	ctx := context.Background()
 	flat := make(flatDisk, 64<<20)
 	open := func(string) (device.Device, error) { return flat, nil }

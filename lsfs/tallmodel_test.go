@@ -305,6 +305,7 @@ func (f *forest) mustMatch() {
 // TestTallModel runs random operations on volumes of up to 128 TiB, their annexes and their snapshots, with checkpoints,
 // evicted pages, restarts and power cuts.
 func TestTallModel(t *testing.T) {
+	oneClient(t)
 	t.Parallel()
 	eachSeed(t, 6, func(t *testing.T, seed uint64) {
 		r := newRig(t, seed, 64<<20)

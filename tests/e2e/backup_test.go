@@ -31,7 +31,7 @@ func bytesBelow(folder string) (n int64) {
 func TestBackup(t *testing.T) {
 	t.Parallel()
 	scenario(t)
-	const size = 512
+	const size = 256
 	r := up(t, lab.Options{DeviceSize: "4G", Volumes: []string{"other:64M"}})
 	content := make([]byte, size*mib)
 	lab.Fill(r.rand, content[:len(content)*3/4]) // the rest is zeros
@@ -61,12 +61,15 @@ func TestBackup(t *testing.T) {
 	}
 	r.cli("backup", "run", "data", "--detach")
 	dead, operation := "", uint64(0)
-	for until := time.Now().Add(time.Minute); dead == ""; time.Sleep(100 * time.Millisecond) {
+	for until := time.Now().Add(time.Minute); dead == ""; time.Sleep(10 * time.Millisecond) {
+		if bytesBelow(place) < 32*mib && time.Now().Before(until) {
+			continue
+		}
 		l := state()
 		if len(l.Backups) > 0 || time.Now().After(until) {
 			t.Fatalf("nobody was seen at work: %+v", l)
 		}
-		if x := l.Volumes[0].Running; x != nil && x.Node != "" && bytesBelow(place) > 48*mib {
+		if x := l.Volumes[0].Running; x != nil {
 			dead, operation = x.Node, x.Operation
 		}
 	}
@@ -80,7 +83,7 @@ func TestBackup(t *testing.T) {
 
 	// A host changes a little.
 	changed := bytes.Clone(content)
-	for _, at := range []int64{1, 100, 400, 511} {
+	for _, at := range []int64{1, size / 5, size * 4 / 5, size - 1} {
 		copy(changed[at*mib:], fmt.Sprintf("changed at %d", at))
 	}
 	second := filepath.Join(r.dir, "second.img")

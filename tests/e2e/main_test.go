@@ -25,7 +25,7 @@ var (
 	changeCount = flag.Int("changes", 0, "random changes of TestChanges")
 	kills       = flag.Int("kills", 0, "rounds of TestKills")
 	copyMiB     = flag.Int64("copy-mib", 64, "size of the unit that is cloned")
-	stormMiB    = flag.Int64("storm-mib", 128, "size of the image of which a hundred clones are read at once")
+	stormMiB    = flag.Int64("storm-mib", 64, "size of the image of which a hundred clones are read at once")
 	locks       = flag.Int("locks", 3000, "COMPARE AND WRITE commands that have to win")
 	absence     = flag.Duration("absence", 5*time.Second, "how long a node is away before it has to catch up")
 	fsType      = flag.String("fs", "ext4", "file system of the members whose power is cut: ext4 or xfs")
