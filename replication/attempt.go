@@ -53,8 +53,6 @@ func newResync(v *Volume, peer NodeID, l *link.Link, epoch vol.Epoch) *resync {
 		gate: make(chan struct{}, 1), sending: make(chan struct{}, sentChunks)}
 }
 
-var errNoStream = errors.New("it does not receive new writes")
-
 // tooLong is breakOff for a replica that takes too long to store a chunk.
 func (s *resync) tooLong() {
 	s.v.mu.Lock()

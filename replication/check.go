@@ -40,7 +40,7 @@ type Status struct {
 }
 
 // ReplicaStatus is one replica as this node sees it. Only the owner fills in Lag, Syncing, Done, Total,
-// SentBytes and Left.
+// SentBytes, Left and Obstacle.
 type ReplicaStatus struct {
 	Node       NodeID
 	InSync     bool
@@ -52,6 +52,7 @@ type ReplicaStatus struct {
 	SentBytes  int64
 	Left       time.Duration // 0: not known
 	Consistent bool          // of the local replica
+	Obstacle   error         // why it does not come in sync; nil: nothing is known against it
 }
 
 // Status reports the volume's state as this node sees it.
@@ -80,7 +81,27 @@ func (v *Volume) Status() Status {
 			rs.Syncing, rs.Done, rs.Total = true, sy.done.Load(), sy.total.Load()
 			rs.SentBytes, rs.Left = sy.sent.Load(), sy.left()
 		}
+		if !rs.InSync && s.Role == Active {
+			rs.Obstacle = v.obstacle(r.Node)
+		}
 		s.Replicas = append(s.Replicas, rs)
 	}
 	return s
+}
+
+// obstacle returns why there is no link to a replica, or why its resyncs fail unless one gets on now. Called with mu.
+func (v *Volume) obstacle(replica NodeID) error {
+	p := (*v.node.peers.Load())[replica]
+	if p == nil {
+		return nil
+	}
+	if err := p.trouble.Load(); err != nil {
+		return *err
+	}
+	f, s := v.owner.failing[replica], v.owner.syncing[replica]
+	if f.times < retrySoon || f.process != Incarnation(p.inc.Load()) ||
+		s != nil && s.ctx.Err() == nil && s.done.Load() > 0 {
+		return nil
+	}
+	return f.reason
 }

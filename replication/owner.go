@@ -284,6 +284,7 @@ func (v *Volume) demote(reason string) func() {
 		s.cancel()
 	}
 	clear(v.owner.unfinished)
+	clear(v.owner.failing)
 	v.missed.reset()
 	unconfirmed := v.doubts.before(reign.Never)
 	for v.owner.flight.len() > 0 {

@@ -55,10 +55,11 @@ type follower struct {
 	since   Instant
 }
 
-// failing counts the failed resyncs of a replica over one link.
+// failing counts the resyncs that have failed in a row with one process of a replica.
 type failing struct {
-	link  *link.Link
-	times int
+	process Incarnation
+	times   int
+	reason  error // of the last one
 }
 
 // resyncState is what the owner knows of a resync that runs: how far it is, and how to end it. Volume.mu

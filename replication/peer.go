@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"net"
+	"os"
 	"syscall"
 	"time"
 
@@ -117,6 +118,7 @@ func (p *dialer) serve(ctx context.Context) error {
 	c, err := n.cfg.Transport.Dial(dial, p.id)
 	cancel()
 	if err != nil {
+		p.trouble.Store(&err)
 		return err
 	}
 	l := link.New(p.id, c, n.now, 0)
@@ -131,7 +133,7 @@ func (p *dialer) serve(ctx context.Context) error {
 	})
 	hello := wire.Greeting{MinVersion: wire.MinVersion, Version: wire.Version, Node: uint32(n.self),
 		Incarnation: uint64(n.cfg.Incarnation)}
-	l.Append(wire.Header{Type: wire.Hello}, wire.AppendGreeting(nil, &hello), nil)
+	l.Append(wire.Header{Type: wire.Hello}, wire.AppendGreeting(nil, &hello), ballast[:])
 	l.Send()
 	greeted := false
 	c.SetReadDeadline(time.Now().Add(5 * time.Second))
@@ -163,9 +165,17 @@ func (p *dialer) serve(ctx context.Context) error {
 		p.up(l, &g)
 		return nil
 	}, n.afterAnswers)
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		err = errNoGreeting
+	}
 	p.down(l, err)
 	return err
 }
+
+// ballast makes greetings longer than a jumbo frame (L6).
+var ballast [16 << 10]byte
+
+var errNoGreeting = errors.New("connections open, but long messages get no answer")
 
 // afterBatch starts the operations that a batch of frames has queued, and sends the answers.
 func (n *Node) afterBatch() {
@@ -195,6 +205,7 @@ func (p *dialer) up(l *link.Link, g *wire.Greeting) {
 	p.echoed.Store(0)
 	p.unheard.Store(0)
 	p.link.Store(l)
+	p.trouble.Store(nil)
 	n.log.Info("link up", "peer", p.id, "incarnation", g.Incarnation)
 	at := map[vol.ID]wire.Position{}
 	for _, pos := range g.Replicas {
@@ -219,6 +230,7 @@ func (p *dialer) up(l *link.Link, g *wire.Greeting) {
 
 func (p *dialer) down(l *link.Link, err error) {
 	if !p.link.CompareAndSwap(l, nil) {
+		p.trouble.Store(&err)
 		return
 	}
 	p.room.Store(math.MaxInt64) // its room is unknown until it is back
@@ -329,7 +341,7 @@ func (n *Node) greet(l *link.Link) error {
 			g.Replicas = append(g.Replicas, pos)
 		}
 	}
-	l.Append(wire.Header{Type: wire.HelloAck}, wire.AppendGreeting(nil, &g), nil)
+	l.Append(wire.Header{Type: wire.HelloAck}, wire.AppendGreeting(nil, &g), ballast[:])
 	return nil
 }
 

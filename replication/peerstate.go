@@ -18,6 +18,7 @@ import (
 type peer struct {
 	id      NodeID
 	link    atomic.Pointer[link.Link] // nil while down
+	trouble atomic.Pointer[error]     // why the last attempt gave no link; nil: it gave one
 	room    atomic.Int64              // free bytes of its pool as last reported, less what was sent since
 	inc     atomic.Uint64             // incarnation at the other end of our newest link
 	clock   atomic.Int64              // reading of its own clock in its newest beacon

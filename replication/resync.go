@@ -56,31 +56,20 @@ func (s *resync) run(r Replica) {
 		v.policy.mirrors.Add(-1)
 		s.turn.leave(&n.resyncs)
 	}
-	over := s.ctx.Err() != nil // the reign is over, or this node ends
-	s.cancel()
+	var setback error
 	v.mu.Lock()
-	if s.broke && err != nil {
-		over, err = false, errNoStream
-	}
 	if err != nil {
+		setback = s.setback(err)
 		s.leave()
 	} else {
 		delete(v.owner.unfinished, s.peer)
 	}
 	v.mu.Unlock()
+	s.cancel()
 	if err != nil {
 		s.endStream()
-		v.log.Info("resync ended early", "peer", s.peer, "err", err)
-		again := retryFirst
-		switch {
-		case errors.Is(err, ErrMedium):
-			again = lostAgain
-			v.owner.givenUp.tellBlocked(fmt.Sprintf("volume %d: node %d cannot come in sync: %v", v.id, s.peer, err))
-		case !over:
-			again = s.failed(err)
-		}
-		for until := n.now().After(again); pause(n.ctx, retryFirst) && n.now() < until && n.linkTo(s.peer) == s.link; {
-		}
+		v.log.Info("resync ended early", "peer", s.peer, "err", cmp.Or(setback, err))
+		s.awaitRetry(err, setback)
 	}
 	v.mu.Lock()
 	if err == nil {
@@ -104,43 +93,6 @@ func (s *resync) endStream() {
 	}
 	v.mu.Unlock()
 	v.retire()
-}
-
-// A resync that fails (the replica's pool is full, its disk damaged) is repeated for ever: the first
-// few times at once, then with pauses that double.
-const (
-	retryFirst = 500 * time.Millisecond
-	retryMax   = 16 * time.Second
-	retrySoon  = 4 // attempts before the operator is told
-)
-
-// failed counts a failed attempt and returns the pause before the next one. After retrySoon failures it
-// reports the reason.
-func (s *resync) failed(err error) time.Duration {
-	v := s.v
-	v.mu.Lock()
-	f := v.owner.failing[s.peer]
-	if f.link != s.link {
-		f = failing{link: s.link}
-	}
-	f.times++
-	v.owner.failing[s.peer] = f
-	v.mu.Unlock()
-	if f.times < retrySoon {
-		return retryFirst
-	}
-	if f.times == retrySoon {
-		v.node.cfg.Event(levelWarn, "resync-failing",
-			fmt.Sprintf("volume %d: node %d does not come in sync, and is tried again: %v", v.id, s.peer, err))
-	}
-	return min(retryFirst<<min(f.times-retrySoon+1, 8), retryMax)
-}
-
-// first returns true if no attempt over this link has failed yet.
-func (s *resync) first() bool {
-	s.v.mu.Lock()
-	defer s.v.mu.Unlock()
-	return s.v.owner.failing[s.peer].link != s.link
 }
 
 // whole fills the replica. It switches on the live stream (Y3), copies all chunks that changed since

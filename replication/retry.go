@@ -1,0 +1,88 @@
+package replication
+
+import (
+	"errors"
+	"fmt"
+	"time"
+)
+
+// A resync that fails (the replica's pool is full, its disk damaged, the link breaks under load) is repeated for ever:
+// the first few times at once, then with pauses that double (Y12).
+const (
+	retryFirst = 500 * time.Millisecond
+	retryMax   = 16 * time.Second
+	retrySoon  = 4 // attempts before the operator is told
+)
+
+// Reasons for the end of an attempt.
+var (
+	errNoStream   = errors.New("it does not receive new writes")
+	errLinkBreaks = errors.New("the connection to it breaks")
+)
+
+// setback says why an attempt ended with err. It returns nil if the replica is not the reason: the reign is over, or
+// this node ends. Called with mu of the volume, before the attempt is cancelled.
+func (s *resync) setback(err error) error {
+	switch {
+	case s.broke:
+		return errNoStream
+	case s.v.node.ctx.Err() != nil:
+		return nil
+	case s.link.Over().Load():
+		return errLinkBreaks
+	case s.ctx.Err() != nil:
+		return nil
+	}
+	return err
+}
+
+// failed counts a failed attempt and returns the pause before the next one. After retrySoon failures it
+// reports the reason.
+func (s *resync) failed(err error) time.Duration {
+	v := s.v
+	v.mu.Lock()
+	f := v.owner.failing[s.peer]
+	if f.process != s.link.Incarnation {
+		f = failing{process: s.link.Incarnation}
+	}
+	f.times, f.reason = f.times+1, err
+	v.owner.failing[s.peer] = f
+	v.mu.Unlock()
+	if f.times < retrySoon {
+		return retryFirst
+	}
+	if f.times == retrySoon {
+		v.node.cfg.Event(levelWarn, "resync-failing",
+			fmt.Sprintf("volume %d: node %d does not come in sync, and is tried again: %v", v.id, s.peer, err))
+	}
+	return min(retryFirst<<min(f.times-retrySoon+1, 8), retryMax)
+}
+
+// first returns true if no attempt with this process of the replica has failed yet.
+func (s *resync) first() bool {
+	s.v.mu.Lock()
+	defer s.v.mu.Unlock()
+	f := s.v.owner.failing[s.peer]
+	return f.times == 0 || f.process != s.link.Incarnation
+}
+
+// awaitRetry pauses after an attempt that ended with err, for the reason that setback has given. A new link ends the
+// pause, because the fault may have gone with the old one. If hosts have waited for the attempt, only a new process
+// does.
+func (s *resync) awaitRetry(err, setback error) {
+	v, n := s.v, s.v.node
+	again := retryFirst
+	switch {
+	case errors.Is(err, ErrMedium) && setback != errNoStream:
+		again = lostAgain
+		v.owner.givenUp.tellBlocked(fmt.Sprintf("volume %d: node %d cannot come in sync: %v", v.id, s.peer, err))
+	case setback != nil:
+		again = s.failed(setback)
+	}
+	for until := n.now().After(again); pause(n.ctx, retryFirst) && n.now() < until; {
+		l := n.linkTo(s.peer)
+		if l != s.link && (setback != errNoStream || l != nil && l.Incarnation != s.link.Incarnation) {
+			return
+		}
+	}
+}
