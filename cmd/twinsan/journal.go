@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"os/signal"
 	"syscall"
 )
 
@@ -46,11 +47,22 @@ func toJournal(stream string, f *os.File) bool {
 	return ok && stream == fmt.Sprintf("%d:%d", at.Dev, at.Ino)
 }
 
-// newLogger writes to standard error, with priorities where systemd reads it.
-func (a daemon) newLogger(level slog.Level) *slog.Logger {
+// openLog returns a logger for standard error, with priorities where systemd reads it. From here on the process
+// neither waits for standard error, nor ends with its reader or its terminal. systemd would take these signals for a
+// clean end, and start no new process.
+func (a *app) openLog(level slog.Level) *slog.Logger {
+	signal.Ignore(syscall.SIGPIPE, syscall.SIGHUP)
 	w := a.err
 	if w == io.Writer(os.Stderr) && toJournal(a.getenv("JOURNAL_STREAM"), os.Stderr) {
 		w = journald{w}
 	}
-	return slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: level}))
+	a.err = &logQueue{to: w}
+	return slog.New(slog.NewTextHandler(a.err, &slog.HandlerOptions{Level: level}))
+}
+
+// closeLog gives the last lines of openLog a moment to get out.
+func (a *app) closeLog() {
+	if q, ok := a.err.(*logQueue); ok {
+		q.flush()
+	}
 }

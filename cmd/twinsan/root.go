@@ -25,6 +25,7 @@ func (a *app) run(ctx context.Context, args []string) int {
 	root.SetOut(a.out)
 	root.SetErr(a.err)
 	a.interrupted = ctx.Done()
+	defer a.closeLog()
 	err := root.ExecuteContext(ctx)
 	if err == nil {
 		return exitDone

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"net/http"
@@ -24,10 +25,13 @@ import (
 )
 
 // daemon runs the node of this machine.
-type daemon struct{ *app }
+type daemon struct {
+	*app
+	stderr io.Writer // without the queue of the log
+}
 
 func serveCommand(a *app) *cobra.Command {
-	d := daemon{a}
+	d := daemon{a, a.err}
 	var witness, check bool
 	var debug string
 	c := &cobra.Command{
@@ -60,7 +64,7 @@ func (a daemon) serve(ctx context.Context, file *config.Config, witness bool, de
 	if err := level.UnmarshalText([]byte(file.Log.Level)); err != nil {
 		return err
 	}
-	logger := a.newLogger(level)
+	logger := a.openLog(level)
 
 	if debug != "" {
 		closeDebug, err := serveDebug(debug, logger)
@@ -123,9 +127,9 @@ func (a daemon) serve(ctx context.Context, file *config.Config, witness bool, de
 // the next one. The log says what the node waited for.
 func (a daemon) abandon(logger *slog.Logger) func(error, string) {
 	return func(why error, waits string) {
-		time.AfterFunc(time.Second, func() { os.Exit(exitFailed) }) // writing the log may block, too
+		time.AfterFunc(time.Second, func() { os.Exit(exitFailed) }) // standard error may block, too
 		logger.Error("this node does not close, its process ends all the same", "waits", waits, "err", why)
-		_ = runtime.Lookup("goroutine").WriteTo(a.err, 1) // shows where it hangs
+		_ = runtime.Lookup("goroutine").WriteTo(a.stderr, 1) // shows where it hangs
 		os.Exit(exitFailed)
 	}
 }

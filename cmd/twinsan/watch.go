@@ -23,12 +23,12 @@ func watchCommand(a *app) *cobra.Command {
 		Use: "watch DIRECTORY PARENT", Short: "Tell the other nodes when the parent process has ended",
 		Hidden: true, Args: arguments("DIRECTORY", "PARENT"),
 		RunE: func(_ *cobra.Command, args []string) error {
-			signal.Ignore(syscall.SIGHUP, syscall.SIGINT, syscall.SIGTERM) // it ends when its parent has ended
+			signal.Ignore(syscall.SIGINT, syscall.SIGTERM) // it ends when its parent has ended
 			parent, err := strconv.Atoi(args[1])
 			if err != nil {
 				return err
 			}
-			return server.Watch(parent, args[0], a.in, slog.New(slog.NewTextHandler(a.err, nil)))
+			return server.Watch(parent, args[0], a.in, a.openLog(slog.LevelInfo))
 		},
 	}
 }
@@ -70,7 +70,7 @@ func (a daemon) watched(node *server.Node, dir string, logger *slog.Logger) (end
 func (a daemon) runWatcher(ctx context.Context, node *server.Node, dir string) error {
 	// This very program, even if an upgrade has replaced its file.
 	c := exec.CommandContext(ctx, "/proc/self/exe", "watch", dir, strconv.Itoa(os.Getpid()))
-	c.Args[0], c.Stderr = "twinsan", a.err
+	c.Args[0], c.Stderr = "twinsan", a.stderr
 	c.Env = append(os.Environ(), "GOMAXPROCS=1")
 	in, err := c.StdinPipe()
 	if err != nil {

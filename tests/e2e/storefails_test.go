@@ -41,10 +41,16 @@ type daemon struct {
 // serve starts a node that does not run.
 func (r *rig) serve(node string) *daemon {
 	r.Helper()
-	n := r.c.Node(node)
-	logs, err := os.OpenFile(filepath.Join(n.Dir, "node.log"), os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
+	logs, err := os.OpenFile(filepath.Join(r.c.Node(node).Dir, "node.log"), os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
 	r.must(err, "log")
 	defer logs.Close()
+	return r.serveInto(node, logs)
+}
+
+// serveInto is serve with another log than the node's file.
+func (r *rig) serveInto(node string, logs *os.File) *daemon {
+	r.Helper()
+	n := r.c.Node(node)
 	d := &daemon{cmd: exec.Command(*program, "serve", "--config", filepath.Join(n.Dir, "twinsan.toml")),
 		ended: make(chan struct{})}
 	d.cmd.Stdout, d.cmd.Stderr = logs, logs
