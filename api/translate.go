@@ -147,6 +147,7 @@ func replicaMessage(r *status.Replica) *v1.Replica {
 		Node: r.Node, State: enum[v1.ReplicaState](v1.ReplicaState_value, "REPLICA_STATE_", string(r.State)),
 		Owner: r.Owner, ResyncDoneBytes: r.ResyncDone, ResyncTotalBytes: r.ResyncTotal,
 		ResyncSentBytes: r.ResyncSent, ResyncLeft: span(r.ResyncLeft), OutOfSyncSince: stamp(r.Since),
+		Obstacle: r.Obstacle, Unlinked: r.Unlinked,
 	}
 }
 
@@ -154,7 +155,8 @@ func replicaOf(r **v1.Replica) status.Replica {
 	m := *r
 	return status.Replica{Node: m.Node, State: status.ReplicaState(Word(m.State, "REPLICA_STATE_")), Owner: m.Owner,
 		ResyncDone: m.ResyncDoneBytes, ResyncTotal: m.ResyncTotalBytes, ResyncSent: m.ResyncSentBytes,
-		ResyncLeft: m.ResyncLeft.AsDuration(), Since: Time(m.OutOfSyncSince)}
+		ResyncLeft: m.ResyncLeft.AsDuration(), Since: Time(m.OutOfSyncSince), Obstacle: m.Obstacle,
+		Unlinked: m.Unlinked}
 }
 
 func volumeMessage(v *status.Volume) *v1.Volume {
@@ -208,6 +210,10 @@ func unreachableMessage(u *status.Unreachable) *v1.Unreachable {
 	return &v1.Unreachable{Node: u.Node, Error: u.Error}
 }
 
+func unreachableOf(m **v1.Unreachable) status.Unreachable {
+	return status.Unreachable{Node: (*m).Node, Error: (*m).Error}
+}
+
 func eventMessage(e *status.Event) *v1.Event {
 	return &v1.Event{Number: e.Number, Time: stamp(e.Time), Severity: enum[v1.Severity](v1.Severity_value, "SEVERITY_",
 		string(e.Severity)),
@@ -220,7 +226,8 @@ func reportMessage(r *status.Report) *v1.NodeReport {
 		Scrub:        scrubMessage(r.Scrub),
 		DataDirBytes: roomSize(r.DataDir), DataDirFreeBytes: roomFree(r.DataDir), DataDirStalled: r.Stalled,
 		ClosedAddresses: each(r.Closed, closedMessage), Clock: stamp(r.Clock),
-		Devices: each(r.Devices, deviceMessage), Sessions: each(r.Sessions, sessionMessage),
+		Unreached: each(r.Unreached, unreachableMessage),
+		Devices:   each(r.Devices, deviceMessage), Sessions: each(r.Sessions, sessionMessage),
 		Volumes: each(r.Volumes, func(v *status.VolumeReport) *v1.VolumeReport {
 			return &v1.VolumeReport{Id: uint64(v.ID), Role: v.Role, Owner: v.Owner, Epoch: uint64(v.Epoch),
 				Served: v.Served, MappedBytes: v.Mapped,
@@ -238,7 +245,7 @@ func reportOf(m *v1.NodeReport) *status.Report {
 		Node: replication.NodeID(m.Node), Version: m.Version, Started: Time(m.Started), Ready: m.Ready,
 		Pool: poolOf(m.Pool), Scrub: scrubOf(m.Scrub),
 		DataDir: roomOf(m.DataDirBytes, m.DataDirFreeBytes), Stalled: m.DataDirStalled,
-		Closed: each(m.ClosedAddresses, closedOf), Clock: Time(m.Clock),
+		Closed: each(m.ClosedAddresses, closedOf), Clock: Time(m.Clock), Unreached: each(m.Unreached, unreachableOf),
 		Devices: each(m.Devices, deviceOf), Sessions: each(m.Sessions, sessionOf),
 		Volumes: each(m.Volumes, func(v **v1.VolumeReport) status.VolumeReport {
 			r := *v

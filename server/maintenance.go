@@ -74,11 +74,11 @@ func (mt *Maintenance) hurtBy(state *cluster.State, s *status.Status, node *clus
 	}
 	gone := []replication.NodeID{node.ID}
 	for _, m := range s.Nodes {
-		if !m.Votes() || m.Mode == status.ModeMaintenance { // it may stop at any moment
+		if m.Mode == status.ModeMaintenance { // it may stop at any moment
 			gone = append(gone, m.ID)
 		}
 	}
-	if slices.Contains(mt.cluster.Voters(), node.ID) && !mt.cluster.Survives(gone...) {
+	if slices.Contains(mt.cluster.Voters(), node.ID) && !s.Decides(gone...) {
 		why := "the cluster would have no quorum"
 		if len(mt.cluster.Voters()) == 1 && len(state.DataNodes()) > 1 {
 			why = fmt.Sprintf("the cluster would have no quorum: node %s decides alone (twinsan cluster set quorum "+

@@ -31,6 +31,7 @@ func (n *Node) Report(context.Context) (*status.Report, error) {
 	r := &status.Report{Node: n.cluster.Self(), Version: Build().Version, Started: n.started, Ready: n.ready.Load(),
 		Clock: time.Now()}
 	r.DataDir, r.Stalled, r.Closed = roomOf(n.config.DataDir), n.cluster.Stalled(), n.closed.all()
+	r.Unreached = n.unreached()
 	if n.store == nil {
 		return r, nil
 	}
@@ -98,6 +99,17 @@ func (n *Node) Report(context.Context) (*status.Report, error) {
 		}
 	}
 	return r, nil
+}
+
+// unreached lists the nodes that take no new connection from this one.
+func (n *Node) unreached() (list []status.Unreachable) {
+	state, failed := n.cluster.LastState(), n.cluster.Unreached()
+	for _, x := range state.Nodes {
+		if err := failed[x.ID]; err != nil {
+			list = append(list, status.Unreachable{Node: x.Name, Error: withNames(state, err.Error())})
+		}
+	}
+	return list
 }
 
 // caches lists the levels of the cache, RAM first.
@@ -171,6 +183,8 @@ func (n *Node) volumeReport(state *cluster.State, v *cluster.Volume, s replicati
 		switch {
 		case r.InSync:
 			replica.State = status.ReplicaInSync
+		case r.Obstacle != nil:
+			replica.Obstacle, replica.Unlinked = withNames(state, r.Obstacle.Error()), !r.Linked
 		case r.Syncing:
 			replica.State, replica.ResyncLeft = status.ReplicaSyncing, r.Left
 			replica.ResyncDone, replica.ResyncTotal = bytesOf(r.Done), bytesOf(r.Total)

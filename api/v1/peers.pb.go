@@ -202,8 +202,10 @@ type NodeReport struct {
 	Clock *timestamppb.Timestamp `protobuf:"bytes,64,opt,name=clock,proto3" json:"clock,omitempty"`
 	// A write to the node's data directory hangs.
 	DataDirStalled bool `protobuf:"varint,65,opt,name=data_dir_stalled,json=dataDirStalled,proto3" json:"data_dir_stalled,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Nodes that take no new connection from this one.
+	Unreached     []*Unreachable `protobuf:"bytes,66,rep,name=unreached,proto3" json:"unreached,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeReport) Reset() {
@@ -332,6 +334,13 @@ func (x *NodeReport) GetDataDirStalled() bool {
 		return x.DataDirStalled
 	}
 	return false
+}
+
+func (x *NodeReport) GetUnreached() []*Unreachable {
+	if x != nil {
+		return x.Unreached
+	}
+	return nil
 }
 
 type VolumeReport struct {
@@ -577,7 +586,7 @@ const file_peers_proto_rawDesc = "" +
 	"\x04turn\x18\x05 \x01(\x04R\x04turn\",\n" +
 	"\x14SnapshotStepResponse\x12\x14\n" +
 	"\x05found\x18\x01 \x01(\bR\x05found\"\x0f\n" +
-	"\rReportRequest\"\xdf\x04\n" +
+	"\rReportRequest\"\x96\x05\n" +
 	"\n" +
 	"NodeReport\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x18\n" +
@@ -593,7 +602,8 @@ const file_peers_proto_rawDesc = "" +
 	"\x13data_dir_free_bytes\x18> \x01(\x04R\x10dataDirFreeBytes\x12D\n" +
 	"\x10closed_addresses\x18? \x03(\v2\x19.twinsan.v1.ClosedAddressR\x0fclosedAddresses\x120\n" +
 	"\x05clock\x18@ \x01(\v2\x1a.google.protobuf.TimestampR\x05clock\x12(\n" +
-	"\x10data_dir_stalled\x18A \x01(\bR\x0edataDirStalled\"\x87\x04\n" +
+	"\x10data_dir_stalled\x18A \x01(\bR\x0edataDirStalled\x125\n" +
+	"\tunreached\x18B \x03(\v2\x17.twinsan.v1.UnreachableR\tunreached\"\x87\x04\n" +
 	"\fVolumeReport\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12\x14\n" +
@@ -649,11 +659,12 @@ var file_peers_proto_goTypes = []any{
 	(*Session)(nil),               // 9: twinsan.v1.Session
 	(*Scrub)(nil),                 // 10: twinsan.v1.Scrub
 	(*ClosedAddress)(nil),         // 11: twinsan.v1.ClosedAddress
-	(*Traffic)(nil),               // 12: twinsan.v1.Traffic
-	(*Replica)(nil),               // 13: twinsan.v1.Replica
-	(*ClassCount)(nil),            // 14: twinsan.v1.ClassCount
-	(*Reservations)(nil),          // 15: twinsan.v1.Reservations
-	(*Load)(nil),                  // 16: twinsan.v1.Load
+	(*Unreachable)(nil),           // 12: twinsan.v1.Unreachable
+	(*Traffic)(nil),               // 13: twinsan.v1.Traffic
+	(*Replica)(nil),               // 14: twinsan.v1.Replica
+	(*ClassCount)(nil),            // 15: twinsan.v1.ClassCount
+	(*Reservations)(nil),          // 16: twinsan.v1.Reservations
+	(*Load)(nil),                  // 17: twinsan.v1.Load
 }
 var file_peers_proto_depIdxs = []int32{
 	6,  // 0: twinsan.v1.NodeReport.started:type_name -> google.protobuf.Timestamp
@@ -664,21 +675,22 @@ var file_peers_proto_depIdxs = []int32{
 	10, // 5: twinsan.v1.NodeReport.scrub:type_name -> twinsan.v1.Scrub
 	11, // 6: twinsan.v1.NodeReport.closed_addresses:type_name -> twinsan.v1.ClosedAddress
 	6,  // 7: twinsan.v1.NodeReport.clock:type_name -> google.protobuf.Timestamp
-	12, // 8: twinsan.v1.VolumeReport.traffic:type_name -> twinsan.v1.Traffic
-	13, // 9: twinsan.v1.VolumeReport.replicas:type_name -> twinsan.v1.Replica
-	14, // 10: twinsan.v1.VolumeReport.counts:type_name -> twinsan.v1.ClassCount
-	15, // 11: twinsan.v1.VolumeReport.reservations:type_name -> twinsan.v1.Reservations
-	5,  // 12: twinsan.v1.VolumeReport.standing:type_name -> twinsan.v1.Standing
-	16, // 13: twinsan.v1.VolumeReport.load:type_name -> twinsan.v1.Load
-	2,  // 14: twinsan.v1.Peers.Report:input_type -> twinsan.v1.ReportRequest
-	0,  // 15: twinsan.v1.Peers.SnapshotStep:input_type -> twinsan.v1.SnapshotStepRequest
-	3,  // 16: twinsan.v1.Peers.Report:output_type -> twinsan.v1.NodeReport
-	1,  // 17: twinsan.v1.Peers.SnapshotStep:output_type -> twinsan.v1.SnapshotStepResponse
-	16, // [16:18] is the sub-list for method output_type
-	14, // [14:16] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	12, // 8: twinsan.v1.NodeReport.unreached:type_name -> twinsan.v1.Unreachable
+	13, // 9: twinsan.v1.VolumeReport.traffic:type_name -> twinsan.v1.Traffic
+	14, // 10: twinsan.v1.VolumeReport.replicas:type_name -> twinsan.v1.Replica
+	15, // 11: twinsan.v1.VolumeReport.counts:type_name -> twinsan.v1.ClassCount
+	16, // 12: twinsan.v1.VolumeReport.reservations:type_name -> twinsan.v1.Reservations
+	5,  // 13: twinsan.v1.VolumeReport.standing:type_name -> twinsan.v1.Standing
+	17, // 14: twinsan.v1.VolumeReport.load:type_name -> twinsan.v1.Load
+	2,  // 15: twinsan.v1.Peers.Report:input_type -> twinsan.v1.ReportRequest
+	0,  // 16: twinsan.v1.Peers.SnapshotStep:input_type -> twinsan.v1.SnapshotStepRequest
+	3,  // 17: twinsan.v1.Peers.Report:output_type -> twinsan.v1.NodeReport
+	1,  // 18: twinsan.v1.Peers.SnapshotStep:output_type -> twinsan.v1.SnapshotStepResponse
+	17, // [17:19] is the sub-list for method output_type
+	15, // [15:17] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_peers_proto_init() }

@@ -211,8 +211,12 @@ type Replica struct {
 	ResyncLeft *durationpb.Duration `protobuf:"bytes,41,opt,name=resync_left,json=resyncLeft,proto3" json:"resync_left,omitempty"`
 	// When it fell out of sync; absent: it was never in sync, or is.
 	OutOfSyncSince *timestamppb.Timestamp `protobuf:"bytes,42,opt,name=out_of_sync_since,json=outOfSyncSince,proto3" json:"out_of_sync_since,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Why the owner cannot fill it although its node is up; empty: nothing is known against it.
+	Obstacle string `protobuf:"bytes,43,opt,name=obstacle,proto3" json:"obstacle,omitempty"`
+	// The obstacle is that the owner has no connection to its node.
+	Unlinked      bool `protobuf:"varint,44,opt,name=unlinked,proto3" json:"unlinked,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Replica) Reset() {
@@ -299,6 +303,20 @@ func (x *Replica) GetOutOfSyncSince() *timestamppb.Timestamp {
 		return x.OutOfSyncSince
 	}
 	return nil
+}
+
+func (x *Replica) GetObstacle() string {
+	if x != nil {
+		return x.Obstacle
+	}
+	return ""
+}
+
+func (x *Replica) GetUnlinked() bool {
+	if x != nil {
+		return x.Unlinked
+	}
+	return false
 }
 
 type Volume struct {
@@ -2509,7 +2527,7 @@ var File_volumes_proto protoreflect.FileDescriptor
 const file_volumes_proto_rawDesc = "" +
 	"\n" +
 	"\rvolumes.proto\x12\n" +
-	"twinsan.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\vnodes.proto\x1a\x0esessions.proto\"\xec\x02\n" +
+	"twinsan.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\vnodes.proto\x1a\x0esessions.proto\"\xa4\x03\n" +
 	"\aReplica\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12.\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x18.twinsan.v1.ReplicaStateR\x05state\x12\x14\n" +
@@ -2519,7 +2537,9 @@ const file_volumes_proto_rawDesc = "" +
 	"\x11resync_sent_bytes\x18( \x01(\x04R\x0fresyncSentBytes\x12:\n" +
 	"\vresync_left\x18) \x01(\v2\x19.google.protobuf.DurationR\n" +
 	"resyncLeft\x12E\n" +
-	"\x11out_of_sync_since\x18* \x01(\v2\x1a.google.protobuf.TimestampR\x0eoutOfSyncSince\"\xa5\v\n" +
+	"\x11out_of_sync_since\x18* \x01(\v2\x1a.google.protobuf.TimestampR\x0eoutOfSyncSince\x12\x1a\n" +
+	"\bobstacle\x18+ \x01(\tR\bobstacle\x12\x1a\n" +
+	"\bunlinked\x18, \x01(\bR\bunlinked\"\xa5\v\n" +
 	"\x06Volume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +

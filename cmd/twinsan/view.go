@@ -96,6 +96,7 @@ type replicaView struct {
 	ResyncSent uint64     `json:"resync_sent_bytes"`
 	ResyncLeft float64    `json:"resync_left_seconds,omitempty"`
 	Since      *time.Time `json:"out_of_sync_since,omitempty"`
+	Obstacle   string     `json:"obstacle,omitempty"`
 }
 
 type volumeView struct {
@@ -271,8 +272,8 @@ func viewVolume(v *v1.Volume) volumeView {
 		State: api.Word(v.State, "VOLUME_STATE_"), Epoch: v.Epoch, Owner: v.Owner,
 		Replicas: views(v.Replicas, func(r *v1.Replica) replicaView {
 			return replicaView{r.Node, api.Word(r.State, "REPLICA_STATE_"), r.Owner, r.ResyncDoneBytes,
-				r.ResyncTotalBytes,
-				r.ResyncSentBytes, r.ResyncLeft.AsDuration().Seconds(), moment(api.Time(r.OutOfSyncSince))}
+				r.ResyncTotalBytes, r.ResyncSentBytes, r.ResyncLeft.AsDuration().Seconds(),
+				moment(api.Time(r.OutOfSyncSince)), r.Obstacle}
 		}),
 		ServedBy: words(v.ServedBy), Mapped: v.MappedBytes, Traffic: viewTraffic(v.Traffic),
 		unitView: unitView{

@@ -121,9 +121,12 @@ func (v *volumePage) text(p *printer) {
 		if r.Owner {
 			role = "owner"
 		}
-		if r.State == "syncing" {
+		switch {
+		case r.State == "syncing":
 			progress = bar(r.ResyncDone, r.ResyncTotal) + timeLeft(r.ResyncLeft)
-		} else if r.Since != nil {
+		case r.Obstacle != "":
+			progress = "fails: " + r.Obstacle
+		case r.Since != nil:
 			progress = "out of sync since " + since(r.Since)
 		}
 		rows = append(rows, []string{r.Node, r.State, role, progress})

@@ -242,6 +242,14 @@ groups:
           cause: A reference count was too low
           risk: The pool frees no space until a scrub has verified all counts
           action: twinsan scrub start NODE --full-speed
+      - alert: TwinsanNodeUnreachable
+        expr: 'max without (instance) (twinsan_problems{code="node-unreachable"}) > 0'
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          cause: A node runs, and another one cannot connect to it
+          risk: The two cannot elect a leader; the failure of a third node may stop all I/O
+          action: Look at the firewalls and routes between them; twinsan doctor
       - alert: TwinsanDataDirStalled
         expr: 'max without (instance) (twinsan_problems{code="data-dir-stalled"}) > 0'
         for: 1m

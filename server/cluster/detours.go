@@ -1,16 +1,23 @@
 package cluster
 
 import (
+	"net"
 	"slices"
 	"sync"
 
 	"github.com/twinsan/twinsan/replication"
 )
 
-// links are the connections for requests to other nodes, and the nodes that need a detour.
+// links are the connections for requests to other nodes, the nodes that need a detour, and those that are not reached.
 type links struct {
 	pool    rpcPool
 	detours detours
+	probes  probes
+}
+
+func newLinks() links {
+	return links{pool: rpcPool{idle: map[replication.NodeID][]net.Conn{}},
+		probes: probes{again: make(chan struct{}, 1), failed: map[replication.NodeID]failedProbe{}}}
 }
 
 // detours holds the nodes that are reached over the sync network because their management address does not answer.

@@ -25,7 +25,7 @@
 //	account, tokenadmin, reserve, policy         accounts, tokens, volumes,
 //	rotate, sethost, evacuation                  keys, hosts, and which nodes have replicas
 //	kept, level, propose, settle, leading        how a change is decided, and when all nodes have carried it out
-//	call, networks, succession, caller           requests to other nodes
+//	probe, call, networks, succession, caller    requests to other nodes
 //	follow, access, regain, renewal              who may connect; keys and certificates that are replaced
 //	administrators, trust, admin, changes        the types Changes and trust
 //	remember, memory, detours, cluster           the type Cluster, and what it remembers
@@ -44,6 +44,7 @@
 //	fsm.mu          waiters for an index; the state itself is an atomic pointer
 //	keyring.mu      the files of keys and certificates; held while they are written
 //	rpcPool.mu      idle connections
+//	probes.mu       members that are not reached
 //	raftLayer.mu    open raft connections
 //	listener.mu     open connections
 //

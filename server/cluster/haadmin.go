@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"crypto/rand"
-	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -204,16 +203,4 @@ func (c *Cluster) StepAside(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-// Survives says whether the voters without the nodes in gone are still a quorum.
-func (c *Cluster) Survives(gone ...replication.NodeID) bool {
-	voters := c.Voters()
-	left := 0
-	for _, v := range voters {
-		if !slices.Contains(gone, v) {
-			left++
-		}
-	}
-	return left > len(voters)/2
 }

@@ -149,6 +149,7 @@ func (l *listener) serve(conn net.Conn, data bool) {
 		conn.Close()
 		return
 	}
+	l.c.probes.called(peer)
 	switch proto {
 	case protoJoin:
 		l.c.serveJoin(t, asks)

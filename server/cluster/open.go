@@ -39,7 +39,7 @@ func Open(ctx context.Context, cfg Config) (_ *Cluster, err error) {
 	cfg.setDefaults()
 	c := &Cluster{
 		cfg: cfg, log: cfg.Logger, now: cfg.now,
-		links:        links{pool: rpcPool{idle: make(map[replication.NodeID][]net.Conn)}},
+		links:        newLinks(),
 		observations: make(chan raft.Observation, 16),
 		start:        start{ready: make(chan struct{})},
 		flight:       flight{applying: make(chan struct{}, maxApplies)},
@@ -122,7 +122,7 @@ func (c *Cluster) startLoops(abstains bool) {
 	c.lis.start()
 	c.wg.Go(func() { c.trans.pass(c.ctx.Done()) })
 	for _, loop := range []func(){c.observe, c.announce, c.notify, c.govern, c.renewLoop, c.comeBack, c.shareLost,
-		c.watchPresence, c.followKeys, c.regainKeys} {
+		c.watchPresence, c.probeMembers, c.followKeys, c.regainKeys} {
 		c.wg.Go(loop)
 	}
 	if abstains {

@@ -45,6 +45,7 @@ func Merge(s *Status, replies map[replication.NodeID]reply) {
 		mergeVolume(&s.Volumes[i], s.Nodes, byName, replies)
 	}
 	mergeOperations(s)
+	s.Cuts = cutsOf(s, replies)
 	s.Risk = RiskOf(s)
 	var devices []Device
 	for _, n := range s.Nodes {
@@ -163,10 +164,14 @@ func mergeReplicas(v *Volume, owner *VolumeReport, byName map[string]*Member,
 			continue
 		}
 		healthy = false
-		if o := owner.replica(r.Node); o != nil && o.State == ReplicaSyncing {
+		switch o := owner.replica(r.Node); {
+		case o == nil:
+		case o.State == ReplicaSyncing:
 			r.State = ReplicaSyncing
 			r.ResyncDone, r.ResyncTotal, r.ResyncSent, r.ResyncLeft = o.ResyncDone, o.ResyncTotal, o.ResyncSent,
 				o.ResyncLeft
+		case n.State == NodeUp: // a node that starts has no links yet
+			r.Obstacle, r.Unlinked = o.Obstacle, o.Unlinked
 		}
 	}
 	return healthy

@@ -1,6 +1,7 @@
 package status
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -102,7 +103,7 @@ func mergeOperations(s *Status) {
 			case ReplicaDown:
 				o.Text = "node " + o.To + " does not answer"
 			case ReplicaStale:
-				if o.Text = "waits for its turn"; !HasGood(v) {
+				if o.Text = cmp.Or(r.Obstacle, "waits for its turn"); !HasGood(v) {
 					o.Text = "waits for a node with a good copy of the volume: none answers"
 				}
 			case ReplicaInSync:

@@ -15,6 +15,7 @@ func Problems(s *Status) []Problem {
 	for i := range s.Nodes {
 		list = append(list, nodeProblems(s, &s.Nodes[i])...)
 	}
+	list = append(list, cutProblems(s)...)
 	for i := range s.Volumes {
 		list = append(list, volumeProblems(s, &s.Volumes[i])...)
 	}
@@ -167,9 +168,17 @@ func volumeProblems(s *Status, v *Volume) []Problem {
 			severity = Healthy
 		}
 		return problem(severity, "replica-out-of-sync", fmt.Sprintf("volume %s: %s", v.Name, orNone(missing)),
-			riskOfVolume(s, v), "twinsan volume show "+v.Name)
+			riskOfVolume(s, v), remedyOfDegraded(v))
 	}
 	return nil
+}
+
+// remedyOfDegraded is the next step for a volume with a copy that is not in sync.
+func remedyOfDegraded(v *Volume) string {
+	if slices.ContainsFunc(v.Replicas, func(r Replica) bool { return r.Unlinked }) {
+		return "look at cables, firewalls and MTU of the sync network; on " + v.Owner + ": twinsan doctor"
+	}
+	return "twinsan volume show " + v.Name
 }
 
 // missingReplicas lists what is wrong with the copies of a volume. good has the nodes that are down with a good copy
@@ -188,6 +197,11 @@ func missingReplicas(s *Status, v *Volume) (missing, good []string, expected boo
 			missing, good = append(missing, r.Node+" is down, with a good copy"), append(good, r.Node)
 		case r.State == ReplicaDown:
 			missing = append(missing, r.Node+" is down")
+		case r.Unlinked:
+			missing = append(missing, fmt.Sprintf("%s is stale, because %s cannot reach it (%s)", r.Node, v.Owner,
+				r.Obstacle))
+		case r.Obstacle != "":
+			missing = append(missing, fmt.Sprintf("%s is stale, because its resyncs fail (%s)", r.Node, r.Obstacle))
 		case r.State == ReplicaStale:
 			missing = append(missing, r.Node+" is stale")
 		case r.State == ReplicaSyncing:

@@ -32,7 +32,8 @@ type Status struct {
 	Nodes      []Member
 	Volumes    []Volume
 	Operations []Operation // the running ones, and the newest that have ended
-	Outlook    Outlook     // how much of the cluster the answering node knows
+	Cuts       []Cut
+	Outlook    Outlook // how much of the cluster the answering node knows
 	// Risk says what the next failure of a node would do.
 	Risk Risk
 }
@@ -294,6 +295,8 @@ type Replica struct {
 	Since       time.Time // when it fell out of sync; zero: it is in sync, or never was
 	Good        bool      // it is recorded as in sync, whatever its State
 	Lost        bool      // it is recorded as in sync but was lost (see CopyLost); State is ReplicaStale
+	Obstacle    string    // why the owner cannot fill it, although its node is up; State is ReplicaStale
+	Unlinked    bool      // the obstacle is that the owner has no connection to its node
 }
 
 // Volume is a mirrored disk that initiators see as a logical unit.
@@ -467,7 +470,7 @@ type Digest struct {
 	Error     string
 }
 
-// Unreachable is a node that could not be asked.
+// Unreachable is a node that could not be asked, or connected to.
 type Unreachable struct {
 	Node  string
 	Error string
@@ -475,19 +478,20 @@ type Unreachable struct {
 
 // Report is what only the node itself knows. Nodes ask each other for it.
 type Report struct {
-	Node     replication.NodeID
-	Version  string
-	Started  time.Time
-	Ready    bool
-	Pool     *Pool
-	Devices  []Device
-	Sessions []Session
-	Volumes  []VolumeReport
-	Scrub    *Scrub // nil on a witness
-	DataDir  *Room  // of its data directory
-	Stalled  bool   // a write there hangs
-	Closed   []ClosedAddress
-	Clock    time.Time // what the clock of the node shows; zero: an older program does not say it
+	Node      replication.NodeID
+	Version   string
+	Started   time.Time
+	Ready     bool
+	Pool      *Pool
+	Devices   []Device
+	Sessions  []Session
+	Volumes   []VolumeReport
+	Scrub     *Scrub // nil on a witness
+	DataDir   *Room  // of its data directory
+	Stalled   bool   // a write there hangs
+	Closed    []ClosedAddress
+	Unreached []Unreachable // nodes that take no new connection from it
+	Clock     time.Time     // what the clock of the node shows; zero: an older program does not say it
 }
 
 // VolumeReport is a node's view of one volume of which it has a replica.

@@ -31,6 +31,15 @@ var firewalls = []struct {
 	{name: "all ports, by ICMP", what: "meta l4proto tcp", how: "icmp port-unreachable"},
 }
 
+// upFirewalled is upNetwork for tests of firewalls.
+func upFirewalled(t *testing.T) *netRig {
+	t.Helper()
+	if _, err := lab.Run(t.Context(), "nft", "--version"); err != nil {
+		t.Skipf("firewalls need nftables (apt-get install nftables): %v", err)
+	}
+	return upNetwork(t, lab.NetworkOptions{DeviceSize: "4G", Nodes: []string{"a", "b"}, Volumes: []string{"demo:64M"}})
+}
+
 // nft changes the firewall of a member's machine.
 func (r *netRig) nft(node string, rules ...string) {
 	r.Helper()
@@ -55,10 +64,7 @@ func (r *netRig) refuse(node, what, how string, from ...string) {
 // newest one acknowledged when it asked.
 func TestFirewall(t *testing.T) {
 	scenario(t)
-	if _, err := lab.Run(t.Context(), "nft", "--version"); err != nil {
-		t.Skipf("firewalls need nftables (apt-get install nftables): %v", err)
-	}
-	r := upNetwork(t, lab.NetworkOptions{DeviceSize: "4G", Nodes: []string{"a", "b"}, Volumes: []string{"demo:64M"}})
+	r := upFirewalled(t)
 	for _, f := range firewalls {
 		v := r.volume("demo")
 		owner, other := v.Owner, v.Other()
@@ -97,6 +103,26 @@ func TestFirewall(t *testing.T) {
 		r.Logf("%-35s owner %s -> %s, 300 writes took %.1f s, %d writes, %d reads, none stale", f.name, owner,
 			r.volume("demo").Owner, went.Seconds(), load.acked.Load(), load.reads.Load())
 	}
+}
+
+// TestHiddenFirewall refuses new connections between the two members that do not lead. Nothing needs them until the
+// leader fails, so the status has to tell.
+func TestHiddenFirewall(t *testing.T) {
+	scenario(t)
+	r := upFirewalled(t)
+	r.refuse("w", "tcp dport 7400 tcp flags & (syn | ack) == syn", "tcp reset", "b")
+	r.must(lab.Until(r.ctx, time.Minute, func() error {
+		out, _ := r.n.On(r.ctx, "a", "status")
+		for _, words := range []string{"node w runs, and node b cannot connect to it", "the failure of node a stops I/O"} {
+			if !strings.Contains(string(out), words) {
+				return fmt.Errorf("no %q in:\n%s", words, out)
+			}
+		}
+		return nil
+	}), "status")
+	r.refused("node", "maintenance", "a", "enter")
+	r.nft("w", "delete table inet wall")
+	r.must(r.c.WaitHealthy(r.ctx, time.Minute), "without the firewall")
 }
 
 // rising is a load of rising numbers in one sector.
