@@ -210,8 +210,12 @@ func unreachableMessage(u *status.Unreachable) *v1.Unreachable {
 	return &v1.Unreachable{Node: u.Node, Error: u.Error}
 }
 
-func unreachableOf(m **v1.Unreachable) status.Unreachable {
-	return status.Unreachable{Node: (*m).Node, Error: (*m).Error}
+func cutMessage(c *status.Cut) *v1.Cut {
+	return &v1.Cut{From: c.From, To: c.To, Reason: c.Reason, SyncOnly: c.SyncOnly}
+}
+
+func cutOf(m **v1.Cut) status.Cut {
+	return status.Cut{From: (*m).From, To: (*m).To, Reason: (*m).Reason, SyncOnly: (*m).SyncOnly}
 }
 
 func eventMessage(e *status.Event) *v1.Event {
@@ -225,9 +229,8 @@ func reportMessage(r *status.Report) *v1.NodeReport {
 		Node: uint32(r.Node), Version: r.Version, Started: stamp(r.Started), Ready: r.Ready, Pool: poolMessage(r.Pool),
 		Scrub:        scrubMessage(r.Scrub),
 		DataDirBytes: roomSize(r.DataDir), DataDirFreeBytes: roomFree(r.DataDir), DataDirStalled: r.Stalled,
-		ClosedAddresses: each(r.Closed, closedMessage), Clock: stamp(r.Clock),
-		Unreached: each(r.Unreached, unreachableMessage),
-		Devices:   each(r.Devices, deviceMessage), Sessions: each(r.Sessions, sessionMessage),
+		ClosedAddresses: each(r.Closed, closedMessage), Clock: stamp(r.Clock), Cuts: each(r.Cuts, cutMessage),
+		Devices: each(r.Devices, deviceMessage), Sessions: each(r.Sessions, sessionMessage),
 		Volumes: each(r.Volumes, func(v *status.VolumeReport) *v1.VolumeReport {
 			return &v1.VolumeReport{Id: uint64(v.ID), Role: v.Role, Owner: v.Owner, Epoch: uint64(v.Epoch),
 				Served: v.Served, MappedBytes: v.Mapped,
@@ -245,7 +248,7 @@ func reportOf(m *v1.NodeReport) *status.Report {
 		Node: replication.NodeID(m.Node), Version: m.Version, Started: Time(m.Started), Ready: m.Ready,
 		Pool: poolOf(m.Pool), Scrub: scrubOf(m.Scrub),
 		DataDir: roomOf(m.DataDirBytes, m.DataDirFreeBytes), Stalled: m.DataDirStalled,
-		Closed: each(m.ClosedAddresses, closedOf), Clock: Time(m.Clock), Unreached: each(m.Unreached, unreachableOf),
+		Closed: each(m.ClosedAddresses, closedOf), Clock: Time(m.Clock), Cuts: each(m.Cuts, cutOf),
 		Devices: each(m.Devices, deviceOf), Sessions: each(m.Sessions, sessionOf),
 		Volumes: each(m.Volumes, func(v **v1.VolumeReport) status.VolumeReport {
 			r := *v

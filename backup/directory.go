@@ -15,6 +15,8 @@ import (
 
 	"github.com/google/uuid"
 	"golang.org/x/sys/unix"
+
+	"github.com/twinsan/twinsan/durable"
 )
 
 const (
@@ -127,7 +129,7 @@ func syncFolder(root *os.Root, folder string) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(f.Sync(), f.Close())
+	return durable.FlushAndClose(f)
 }
 
 func (d *directory) Get(ctx context.Context, name string, offset, length int64) (data []byte, err error) {

@@ -61,7 +61,13 @@ func FlushDir(dir string) error {
 	if err != nil {
 		return err
 	}
-	if err = d.Sync(); errors.Is(err, syscall.EINVAL) {
+	return FlushAndClose(d)
+}
+
+// FlushAndClose is FlushDir for a directory that is open.
+func FlushAndClose(d *os.File) error {
+	err := d.Sync()
+	if errors.Is(err, syscall.EINVAL) {
 		err = nil
 	}
 	return errors.Join(err, d.Close())

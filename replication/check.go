@@ -99,7 +99,7 @@ func (v *Volume) obstacle(replica NodeID) error {
 		return *err
 	}
 	f, s := v.owner.failing[replica], v.owner.syncing[replica]
-	if f.times < retrySoon || f.process != Incarnation(p.inc.Load()) ||
+	if f.times < retrySoon || f.link.Incarnation != Incarnation(p.inc.Load()) ||
 		s != nil && s.ctx.Err() == nil && s.done.Load() > 0 {
 		return nil
 	}

@@ -57,10 +57,13 @@ type follower struct {
 
 // failing counts the resyncs that have failed in a row with one process of a replica.
 type failing struct {
-	process Incarnation
-	times   int
-	reason  error // of the last one
+	times  int
+	link   *link.Link // of the last one
+	reason error      // of the last one
 }
+
+// with returns true if the failures are those of the process at the other end of l.
+func (f failing) with(l *link.Link) bool { return f.times > 0 && f.link.Incarnation == l.Incarnation }
 
 // resyncState is what the owner knows of a resync that runs: how far it is, and how to end it. Volume.mu
 // guards started, broke and stray.

@@ -167,7 +167,7 @@ func (s *resync) whole(r Replica) error {
 		return err
 	}
 	v.log.Info("resync starts", "peer", s.peer, "from", from.Seq, "seen", seen, "chunks", len(chunks))
-	if s.first() {
+	if s.news() {
 		v.node.cfg.Event(levelInfo, "resync-started",
 			fmt.Sprintf("volume %d: node %d is filled from operation %d on: %d MiB to compare, %d MiB that it missed",
 				v.id, s.peer, from.Seq, len(chunks), s.total.Load()>>20))

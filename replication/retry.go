@@ -42,10 +42,10 @@ func (s *resync) failed(err error) time.Duration {
 	v := s.v
 	v.mu.Lock()
 	f := v.owner.failing[s.peer]
-	if f.process != s.link.Incarnation {
-		f = failing{process: s.link.Incarnation}
+	if !f.with(s.link) {
+		f.times = 0
 	}
-	f.times, f.reason = f.times+1, err
+	f = failing{f.times + 1, s.link, err}
 	v.owner.failing[s.peer] = f
 	v.mu.Unlock()
 	if f.times < retrySoon {
@@ -58,12 +58,13 @@ func (s *resync) failed(err error) time.Duration {
 	return min(retryFirst<<min(f.times-retrySoon+1, 8), retryMax)
 }
 
-// first returns true if no attempt with this process of the replica has failed yet.
-func (s *resync) first() bool {
+// news returns true if the start of this attempt is worth an event: it is the first one over its link, and the replica
+// is not known to fail.
+func (s *resync) news() bool {
 	s.v.mu.Lock()
 	defer s.v.mu.Unlock()
 	f := s.v.owner.failing[s.peer]
-	return f.times == 0 || f.process != s.link.Incarnation
+	return !f.with(s.link) || f.link != s.link && f.times < retrySoon
 }
 
 // awaitRetry pauses after an attempt that ended with err, for the reason that setback has given. A new link ends the

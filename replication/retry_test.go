@@ -67,7 +67,7 @@ func TestBadLink(t *testing.T) {
 					time.Sleep(250 * time.Millisecond)
 				}
 				events := b.eventsOf(1)[before:]
-				if pauses > c.pauses || strings.Count(events, "resync-started") > 1 ||
+				if pauses > c.pauses || strings.Count(events, "resync-started") > c.failing*retrySoon ||
 					strings.Count(events, "resync-failing") != c.failing {
 					t.Errorf("the host has waited %d times; events: %s", pauses, events)
 				}

@@ -72,10 +72,10 @@ func (mt *Maintenance) hurtBy(state *cluster.State, s *status.Status, node *clus
 			break
 		}
 	}
-	gone := []replication.NodeID{node.ID}
+	gone := []string{node.Name}
 	for _, m := range s.Nodes {
 		if m.Mode == status.ModeMaintenance { // it may stop at any moment
-			gone = append(gone, m.ID)
+			gone = append(gone, m.Name)
 		}
 	}
 	if slices.Contains(mt.cluster.Voters(), node.ID) && !s.Decides(gone...) {

@@ -31,7 +31,7 @@ func (n *Node) Report(context.Context) (*status.Report, error) {
 	r := &status.Report{Node: n.cluster.Self(), Version: Build().Version, Started: n.started, Ready: n.ready.Load(),
 		Clock: time.Now()}
 	r.DataDir, r.Stalled, r.Closed = roomOf(n.config.DataDir), n.cluster.Stalled(), n.closed.all()
-	r.Unreached = n.unreached()
+	r.Cuts = n.cuts()
 	if n.store == nil {
 		return r, nil
 	}
@@ -101,12 +101,13 @@ func (n *Node) Report(context.Context) (*status.Report, error) {
 	return r, nil
 }
 
-// unreached lists the nodes that take no new connection from this one.
-func (n *Node) unreached() (list []status.Unreachable) {
+// cuts lists the nodes that take no new connection from this one.
+func (n *Node) cuts() (list []status.Cut) {
 	state, failed := n.cluster.LastState(), n.cluster.Unreached()
-	for _, x := range state.Nodes {
-		if err := failed[x.ID]; err != nil {
-			list = append(list, status.Unreachable{Node: x.Name, Error: withNames(state, err.Error())})
+	for _, to := range state.Nodes {
+		if x, ok := failed[to.ID]; ok {
+			list = append(list, status.Cut{From: n.id.Name, To: to.Name, Reason: withNames(state, x.Err.Error()),
+				SyncOnly: x.SyncOnly})
 		}
 	}
 	return list

@@ -80,8 +80,8 @@ func (b *Backend) Report(context.Context) (*status.Report, error) {
 	return &status.Report{
 		Node: 1, Version: "1.0.0", Started: Epoch, Ready: true, Pool: copied(b.State.Nodes[0].Pool),
 		Devices: slices.Clone(b.DeviceList[:1]), Sessions: slices.Clone(b.SessionList),
-		Closed:    []status.ClosedAddress{{Service: "iSCSI", Address: "192.0.2.1:3260", Reason: "missing"}},
-		Unreached: []status.Unreachable{{Node: "w", Error: "i/o timeout"}},
+		Closed: []status.ClosedAddress{{Service: "iSCSI", Address: "192.0.2.1:3260", Reason: "missing"}},
+		Cuts:   []status.Cut{{From: "a", To: "b", Reason: "i/o timeout", SyncOnly: true}},
 		Volumes: []status.VolumeReport{{ID: 1, Role: "owner", Owner: true, Served: true, Epoch: 3, Mapped: 9,
 			Traffic: status.Traffic{ReadOps: 1, WriteOps: 2, ReadBytes: 3, WriteBytes: 4},
 			Replicas: []status.Replica{{Node: "b", State: status.ReplicaSyncing, ResyncDone: 5, ResyncTotal: 6},

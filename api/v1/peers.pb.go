@@ -201,11 +201,10 @@ type NodeReport struct {
 	// The time by the node's clock.
 	Clock *timestamppb.Timestamp `protobuf:"bytes,64,opt,name=clock,proto3" json:"clock,omitempty"`
 	// A write to the node's data directory hangs.
-	DataDirStalled bool `protobuf:"varint,65,opt,name=data_dir_stalled,json=dataDirStalled,proto3" json:"data_dir_stalled,omitempty"`
-	// Nodes that take no new connection from this one.
-	Unreached     []*Unreachable `protobuf:"bytes,66,rep,name=unreached,proto3" json:"unreached,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	DataDirStalled bool   `protobuf:"varint,65,opt,name=data_dir_stalled,json=dataDirStalled,proto3" json:"data_dir_stalled,omitempty"`
+	Cuts           []*Cut `protobuf:"bytes,66,rep,name=cuts,proto3" json:"cuts,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *NodeReport) Reset() {
@@ -336,11 +335,81 @@ func (x *NodeReport) GetDataDirStalled() bool {
 	return false
 }
 
-func (x *NodeReport) GetUnreached() []*Unreachable {
+func (x *NodeReport) GetCuts() []*Cut {
 	if x != nil {
-		return x.Unreached
+		return x.Cuts
 	}
 	return nil
+}
+
+// Cut is a way between two nodes on which no new connection opens.
+type Cut struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	From   string                 `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"`
+	To     string                 `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
+	Reason string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	// Votes pass, by the management network.
+	SyncOnly      bool `protobuf:"varint,4,opt,name=sync_only,json=syncOnly,proto3" json:"sync_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Cut) Reset() {
+	*x = Cut{}
+	mi := &file_peers_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Cut) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Cut) ProtoMessage() {}
+
+func (x *Cut) ProtoReflect() protoreflect.Message {
+	mi := &file_peers_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Cut.ProtoReflect.Descriptor instead.
+func (*Cut) Descriptor() ([]byte, []int) {
+	return file_peers_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *Cut) GetFrom() string {
+	if x != nil {
+		return x.From
+	}
+	return ""
+}
+
+func (x *Cut) GetTo() string {
+	if x != nil {
+		return x.To
+	}
+	return ""
+}
+
+func (x *Cut) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *Cut) GetSyncOnly() bool {
+	if x != nil {
+		return x.SyncOnly
+	}
+	return false
 }
 
 type VolumeReport struct {
@@ -367,7 +436,7 @@ type VolumeReport struct {
 
 func (x *VolumeReport) Reset() {
 	*x = VolumeReport{}
-	mi := &file_peers_proto_msgTypes[4]
+	mi := &file_peers_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -379,7 +448,7 @@ func (x *VolumeReport) String() string {
 func (*VolumeReport) ProtoMessage() {}
 
 func (x *VolumeReport) ProtoReflect() protoreflect.Message {
-	mi := &file_peers_proto_msgTypes[4]
+	mi := &file_peers_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -392,7 +461,7 @@ func (x *VolumeReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeReport.ProtoReflect.Descriptor instead.
 func (*VolumeReport) Descriptor() ([]byte, []int) {
-	return file_peers_proto_rawDescGZIP(), []int{4}
+	return file_peers_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *VolumeReport) GetId() uint64 {
@@ -509,7 +578,7 @@ type Standing struct {
 
 func (x *Standing) Reset() {
 	*x = Standing{}
-	mi := &file_peers_proto_msgTypes[5]
+	mi := &file_peers_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -521,7 +590,7 @@ func (x *Standing) String() string {
 func (*Standing) ProtoMessage() {}
 
 func (x *Standing) ProtoReflect() protoreflect.Message {
-	mi := &file_peers_proto_msgTypes[5]
+	mi := &file_peers_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -534,7 +603,7 @@ func (x *Standing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Standing.ProtoReflect.Descriptor instead.
 func (*Standing) Descriptor() ([]byte, []int) {
-	return file_peers_proto_rawDescGZIP(), []int{5}
+	return file_peers_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Standing) GetEpoch() uint64 {
@@ -586,7 +655,7 @@ const file_peers_proto_rawDesc = "" +
 	"\x04turn\x18\x05 \x01(\x04R\x04turn\",\n" +
 	"\x14SnapshotStepResponse\x12\x14\n" +
 	"\x05found\x18\x01 \x01(\bR\x05found\"\x0f\n" +
-	"\rReportRequest\"\x96\x05\n" +
+	"\rReportRequest\"\x84\x05\n" +
 	"\n" +
 	"NodeReport\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x18\n" +
@@ -602,8 +671,13 @@ const file_peers_proto_rawDesc = "" +
 	"\x13data_dir_free_bytes\x18> \x01(\x04R\x10dataDirFreeBytes\x12D\n" +
 	"\x10closed_addresses\x18? \x03(\v2\x19.twinsan.v1.ClosedAddressR\x0fclosedAddresses\x120\n" +
 	"\x05clock\x18@ \x01(\v2\x1a.google.protobuf.TimestampR\x05clock\x12(\n" +
-	"\x10data_dir_stalled\x18A \x01(\bR\x0edataDirStalled\x125\n" +
-	"\tunreached\x18B \x03(\v2\x17.twinsan.v1.UnreachableR\tunreached\"\x87\x04\n" +
+	"\x10data_dir_stalled\x18A \x01(\bR\x0edataDirStalled\x12#\n" +
+	"\x04cuts\x18B \x03(\v2\x0f.twinsan.v1.CutR\x04cuts\"^\n" +
+	"\x03Cut\x12\x12\n" +
+	"\x04from\x18\x01 \x01(\tR\x04from\x12\x0e\n" +
+	"\x02to\x18\x02 \x01(\tR\x02to\x12\x16\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x1b\n" +
+	"\tsync_only\x18\x04 \x01(\bR\bsyncOnly\"\x87\x04\n" +
 	"\fVolumeReport\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12\x14\n" +
@@ -645,21 +719,21 @@ func file_peers_proto_rawDescGZIP() []byte {
 	return file_peers_proto_rawDescData
 }
 
-var file_peers_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_peers_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_peers_proto_goTypes = []any{
 	(*SnapshotStepRequest)(nil),   // 0: twinsan.v1.SnapshotStepRequest
 	(*SnapshotStepResponse)(nil),  // 1: twinsan.v1.SnapshotStepResponse
 	(*ReportRequest)(nil),         // 2: twinsan.v1.ReportRequest
 	(*NodeReport)(nil),            // 3: twinsan.v1.NodeReport
-	(*VolumeReport)(nil),          // 4: twinsan.v1.VolumeReport
-	(*Standing)(nil),              // 5: twinsan.v1.Standing
-	(*timestamppb.Timestamp)(nil), // 6: google.protobuf.Timestamp
-	(*Pool)(nil),                  // 7: twinsan.v1.Pool
-	(*Device)(nil),                // 8: twinsan.v1.Device
-	(*Session)(nil),               // 9: twinsan.v1.Session
-	(*Scrub)(nil),                 // 10: twinsan.v1.Scrub
-	(*ClosedAddress)(nil),         // 11: twinsan.v1.ClosedAddress
-	(*Unreachable)(nil),           // 12: twinsan.v1.Unreachable
+	(*Cut)(nil),                   // 4: twinsan.v1.Cut
+	(*VolumeReport)(nil),          // 5: twinsan.v1.VolumeReport
+	(*Standing)(nil),              // 6: twinsan.v1.Standing
+	(*timestamppb.Timestamp)(nil), // 7: google.protobuf.Timestamp
+	(*Pool)(nil),                  // 8: twinsan.v1.Pool
+	(*Device)(nil),                // 9: twinsan.v1.Device
+	(*Session)(nil),               // 10: twinsan.v1.Session
+	(*Scrub)(nil),                 // 11: twinsan.v1.Scrub
+	(*ClosedAddress)(nil),         // 12: twinsan.v1.ClosedAddress
 	(*Traffic)(nil),               // 13: twinsan.v1.Traffic
 	(*Replica)(nil),               // 14: twinsan.v1.Replica
 	(*ClassCount)(nil),            // 15: twinsan.v1.ClassCount
@@ -667,20 +741,20 @@ var file_peers_proto_goTypes = []any{
 	(*Load)(nil),                  // 17: twinsan.v1.Load
 }
 var file_peers_proto_depIdxs = []int32{
-	6,  // 0: twinsan.v1.NodeReport.started:type_name -> google.protobuf.Timestamp
-	7,  // 1: twinsan.v1.NodeReport.pool:type_name -> twinsan.v1.Pool
-	8,  // 2: twinsan.v1.NodeReport.devices:type_name -> twinsan.v1.Device
-	9,  // 3: twinsan.v1.NodeReport.sessions:type_name -> twinsan.v1.Session
-	4,  // 4: twinsan.v1.NodeReport.volumes:type_name -> twinsan.v1.VolumeReport
-	10, // 5: twinsan.v1.NodeReport.scrub:type_name -> twinsan.v1.Scrub
-	11, // 6: twinsan.v1.NodeReport.closed_addresses:type_name -> twinsan.v1.ClosedAddress
-	6,  // 7: twinsan.v1.NodeReport.clock:type_name -> google.protobuf.Timestamp
-	12, // 8: twinsan.v1.NodeReport.unreached:type_name -> twinsan.v1.Unreachable
+	7,  // 0: twinsan.v1.NodeReport.started:type_name -> google.protobuf.Timestamp
+	8,  // 1: twinsan.v1.NodeReport.pool:type_name -> twinsan.v1.Pool
+	9,  // 2: twinsan.v1.NodeReport.devices:type_name -> twinsan.v1.Device
+	10, // 3: twinsan.v1.NodeReport.sessions:type_name -> twinsan.v1.Session
+	5,  // 4: twinsan.v1.NodeReport.volumes:type_name -> twinsan.v1.VolumeReport
+	11, // 5: twinsan.v1.NodeReport.scrub:type_name -> twinsan.v1.Scrub
+	12, // 6: twinsan.v1.NodeReport.closed_addresses:type_name -> twinsan.v1.ClosedAddress
+	7,  // 7: twinsan.v1.NodeReport.clock:type_name -> google.protobuf.Timestamp
+	4,  // 8: twinsan.v1.NodeReport.cuts:type_name -> twinsan.v1.Cut
 	13, // 9: twinsan.v1.VolumeReport.traffic:type_name -> twinsan.v1.Traffic
 	14, // 10: twinsan.v1.VolumeReport.replicas:type_name -> twinsan.v1.Replica
 	15, // 11: twinsan.v1.VolumeReport.counts:type_name -> twinsan.v1.ClassCount
 	16, // 12: twinsan.v1.VolumeReport.reservations:type_name -> twinsan.v1.Reservations
-	5,  // 13: twinsan.v1.VolumeReport.standing:type_name -> twinsan.v1.Standing
+	6,  // 13: twinsan.v1.VolumeReport.standing:type_name -> twinsan.v1.Standing
 	17, // 14: twinsan.v1.VolumeReport.load:type_name -> twinsan.v1.Load
 	2,  // 15: twinsan.v1.Peers.Report:input_type -> twinsan.v1.ReportRequest
 	0,  // 16: twinsan.v1.Peers.SnapshotStep:input_type -> twinsan.v1.SnapshotStepRequest
@@ -708,7 +782,7 @@ func file_peers_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peers_proto_rawDesc), len(file_peers_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   6,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

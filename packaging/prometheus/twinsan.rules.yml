@@ -249,7 +249,7 @@ groups:
         annotations:
           cause: A node runs, and another one cannot connect to it
           risk: The two cannot elect a leader; the failure of a third node may stop all I/O
-          action: Look at the firewalls and routes between them; twinsan doctor
+          action: Look at firewalls, routes and MTU between them; twinsan doctor
       - alert: TwinsanDataDirStalled
         expr: 'max without (instance) (twinsan_problems{code="data-dir-stalled"}) > 0'
         for: 1m

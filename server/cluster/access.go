@@ -22,6 +22,8 @@ func (c *Cluster) memberTLS() *tls.Config {
 		ClientCAs:              cr.pool,
 		NextProtos:             []string{protoRaft, protoRPC, protoData},
 		SessionTicketsDisabled: true, // each connection is authorised anew
+		// As in dialTLS.
+		DynamicRecordSizingDisabled: true,
 		VerifyConnection: func(cs tls.ConnectionState) error {
 			p, err := peerOf(c.id.UUID, cs.PeerCertificates[0])
 			if err != nil {
@@ -56,6 +58,8 @@ func (c *Cluster) dialTLS(to replication.NodeID, proto string) *tls.Config {
 		RootCAs:      cr.pool,
 		Certificates: []tls.Certificate{cr.cert},
 		NextProtos:   []string{proto},
+		// Probes and greetings try packets of full size. By itself TLS begins with short records.
+		DynamicRecordSizingDisabled: true,
 		VerifyConnection: func(cs tls.ConnectionState) error {
 			p, err := peerOf(c.id.UUID, cs.PeerCertificates[0])
 			if err != nil {

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"sync"
 	"time"
@@ -19,6 +20,8 @@ const (
 	probeAgain = time.Second
 	// unreachedAfter is how long probes must fail before that is told.
 	unreachedAfter = 5 * time.Second
+	// jumboFrame is the largest MTU of usual switches.
+	jumboFrame = 9216
 )
 
 // probes holds the members whose last probe failed.
@@ -29,23 +32,29 @@ type probes struct {
 	failed map[replication.NodeID]failedProbe
 }
 
+// Unreached says why a member takes no new connection.
+type Unreached struct {
+	Err      error
+	SyncOnly bool // it does at its management address, which carries votes but no data
+}
+
 type failedProbe struct {
+	Unreached
 	since time.Time // the end of the first one in a row
-	err   error
 }
 
 // note records the outcome of a probe.
-func (p *probes) note(n replication.NodeID, err error) {
+func (p *probes) note(n replication.NodeID, outcome Unreached) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	f, known := p.failed[n]
 	switch {
-	case err == nil:
+	case outcome.Err == nil:
 		delete(p.failed, n)
-	case known:
-		p.failed[n] = failedProbe{f.since, err}
+	case known && f.SyncOnly == outcome.SyncOnly:
+		p.failed[n] = failedProbe{outcome, f.since}
 	default:
-		p.failed[n] = failedProbe{time.Now(), err}
+		p.failed[n] = failedProbe{outcome, time.Now()}
 	}
 }
 
@@ -72,14 +81,14 @@ func (p *probes) pause(s *State) time.Duration {
 	return probeEvery
 }
 
-// Unreached returns the members that have taken no new connection from this one for some seconds, with the reason.
-func (c *Cluster) Unreached() map[replication.NodeID]error {
+// Unreached returns the members that have taken no new connection from this one for some seconds.
+func (c *Cluster) Unreached() map[replication.NodeID]Unreached {
 	c.probes.mu.Lock()
 	defer c.probes.mu.Unlock()
-	all := map[replication.NodeID]error{}
+	all := map[replication.NodeID]Unreached{}
 	for n, f := range c.probes.failed {
 		if time.Since(f.since) >= unreachedAfter {
-			all[n] = f.err
+			all[n] = f.Unreached
 		}
 	}
 	return all
@@ -105,19 +114,36 @@ func (c *Cluster) probeMembers() {
 	}
 }
 
-// probe opens a connection to a member by any way that raft would take, and closes it.
-func (c *Cluster) probe(n *Node) (first error) {
-	for _, addr := range c.route(n.ID, n.Control(), protoRPC) {
-		ctx, cancel := context.WithTimeout(c.ctx, raftIOTimeout)
-		t, err := c.dialAt(ctx, n.ID, addr, protoRPC)
-		cancel()
-		if err == nil {
-			t.NetConn().Close()
-			return nil
-		}
-		if first == nil {
-			first = err
-		}
+// probe tries the address at which this member needs another one: that for data between data nodes, else that for
+// raft. raft can use either.
+func (c *Cluster) probe(n *Node) Unreached {
+	needed, other := n.Control(), n.Sync
+	data := c.id.Role == RoleData && n.Role == RoleData
+	if data {
+		needed, other = other, needed
 	}
-	return first
+	err := c.probeAt(n.ID, needed)
+	switch {
+	case err == nil || other == needed || c.probeAt(n.ID, other) != nil:
+		return Unreached{Err: err}
+	case data:
+		return Unreached{Err: err, SyncOnly: true}
+	}
+	return Unreached{}
+}
+
+// probeAt opens a connection, and sends a ping that needs a packet of full size. With a wrong MTU raft's heartbeats
+// pass, and its next long entry never does.
+func (c *Cluster) probeAt(n replication.NodeID, addr string) error {
+	ctx, cancel := context.WithTimeout(c.ctx, raftIOTimeout)
+	defer cancel()
+	t, err := c.dialAt(ctx, n, addr, protoRPC)
+	if err != nil {
+		return err
+	}
+	defer t.NetConn().Close()
+	if _, _, err := roundTrip(ctx, t, rpcPing, make([]byte, jumboFrame)); err != nil {
+		return fmt.Errorf("connections to %s open, but long messages get no answer", addr)
+	}
+	return nil
 }

@@ -44,7 +44,7 @@ const (
 	// rpcRead: timeout in milliseconds (4 bytes). Answer: the index (8 bytes) that a
 	// state must have reached to be as fresh as the request.
 	rpcRead = 2
-	// rpcPing: nothing. Answer: a Pong.
+	// rpcPing: any bytes. Answer: a Pong.
 	rpcPing = 3
 	// rpcSign: a certificate request of the caller. Answer: its new certificate.
 	rpcSign = 4

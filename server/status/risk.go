@@ -35,7 +35,7 @@ func RiskOf(s *Status) Risk {
 		if n.State == NodeDown || n.Mode == ModeMaintenance && n.State != NodeUp {
 			continue
 		}
-		stop := Stop{Node: n.Name, Quorum: n.Votes() && !s.Decides(n.ID)}
+		stop := Stop{Node: n.Name, Quorum: n.Votes() && !s.Decides(n.Name)}
 		for i := range s.Volumes {
 			v := &s.Volumes[i]
 			if v.State != VolumeDeleting && v.State != VolumeOffline && stops(s, v, n.Name, stop.Quorum) {

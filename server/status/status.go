@@ -470,7 +470,7 @@ type Digest struct {
 	Error     string
 }
 
-// Unreachable is a node that could not be asked, or connected to.
+// Unreachable is a node that could not be asked.
 type Unreachable struct {
 	Node  string
 	Error string
@@ -478,20 +478,20 @@ type Unreachable struct {
 
 // Report is what only the node itself knows. Nodes ask each other for it.
 type Report struct {
-	Node      replication.NodeID
-	Version   string
-	Started   time.Time
-	Ready     bool
-	Pool      *Pool
-	Devices   []Device
-	Sessions  []Session
-	Volumes   []VolumeReport
-	Scrub     *Scrub // nil on a witness
-	DataDir   *Room  // of its data directory
-	Stalled   bool   // a write there hangs
-	Closed    []ClosedAddress
-	Unreached []Unreachable // nodes that take no new connection from it
-	Clock     time.Time     // what the clock of the node shows; zero: an older program does not say it
+	Node     replication.NodeID
+	Version  string
+	Started  time.Time
+	Ready    bool
+	Pool     *Pool
+	Devices  []Device
+	Sessions []Session
+	Volumes  []VolumeReport
+	Scrub    *Scrub // nil on a witness
+	DataDir  *Room  // of its data directory
+	Stalled  bool   // a write there hangs
+	Closed   []ClosedAddress
+	Cuts     []Cut     // from this node
+	Clock    time.Time // what the clock of the node shows; zero: an older program does not say it
 }
 
 // VolumeReport is a node's view of one volume of which it has a replica.

@@ -31,6 +31,9 @@ var firewalls = []struct {
 	{name: "all ports, by ICMP", what: "meta l4proto tcp", how: "icmp port-unreachable"},
 }
 
+// newConnections chooses the packets that open a connection between nodes.
+const newConnections = "tcp dport 7400 tcp flags & (syn | ack) == syn"
+
 // upFirewalled is upNetwork for tests of firewalls.
 func upFirewalled(t *testing.T) *netRig {
 	t.Helper()
@@ -52,11 +55,17 @@ func (r *netRig) nft(node string, rules ...string) {
 
 func (r *netRig) refuse(node, what, how string, from ...string) {
 	r.Helper()
+	r.wall(node, what, "reject with "+how, from...)
+}
+
+// wall gives a member's machine a rule for packets of other members.
+func (r *netRig) wall(node, what, verdict string, from ...string) {
+	r.Helper()
 	for i, name := range from {
 		from[i] = r.n.Address(name, lab.Data)
 	}
 	r.nft(node, "add table inet wall", "add chain inet wall in { type filter hook input priority 0; }",
-		fmt.Sprintf("add rule inet wall in ip saddr { %s } %s reject with %s", strings.Join(from, ", "), what, how))
+		fmt.Sprintf("add rule inet wall in ip saddr { %s } %s %s", strings.Join(from, ", "), what, verdict))
 }
 
 // TestFirewall puts firewalls up between the members. A host writes rising numbers to one sector by
@@ -105,24 +114,31 @@ func TestFirewall(t *testing.T) {
 	}
 }
 
-// TestHiddenFirewall refuses new connections between the two members that do not lead. Nothing needs them until the
+// TestHiddenFirewall spoils new connections between the two members that do not lead. Nothing needs them until the
 // leader fails, so the status has to tell.
 func TestHiddenFirewall(t *testing.T) {
 	scenario(t)
 	r := upFirewalled(t)
-	r.refuse("w", "tcp dport 7400 tcp flags & (syn | ack) == syn", "tcp reset", "b")
-	r.must(lab.Until(r.ctx, time.Minute, func() error {
-		out, _ := r.n.On(r.ctx, "a", "status")
-		for _, words := range []string{"node w runs, and node b cannot connect to it", "the failure of node a stops I/O"} {
-			if !strings.Contains(string(out), words) {
-				return fmt.Errorf("no %q in:\n%s", words, out)
+	told := func(reason string) {
+		r.must(lab.Until(r.ctx, time.Minute, func() error {
+			out, _ := r.n.On(r.ctx, "a", "status")
+			for _, words := range []string{"node w runs, and node b cannot connect", reason, "failure of node a stops I/O"} {
+				if !strings.Contains(string(out), words) {
+					return fmt.Errorf("no %q in:\n%s", words, out)
+				}
 			}
-		}
-		return nil
-	}), "status")
-	r.refused("node", "maintenance", "a", "enter")
-	r.nft("w", "delete table inet wall")
-	r.must(r.c.WaitHealthy(r.ctx, time.Minute), "without the firewall")
+			return nil
+		}), "status")
+		r.refused("node", "maintenance", "a", "enter")
+		r.nft("w", "delete table inet wall")
+		r.must(r.c.WaitHealthy(r.ctx, time.Minute), "without the firewall")
+	}
+	r.refuse("w", newConnections, "tcp reset", "b")
+	told("connection refused")
+
+	r.must(r.n.SetMTU(r.ctx, 9000), "jumbo frames")
+	r.wall("w", "meta length > 8000", "drop", "b")
+	told("long messages get no answer")
 }
 
 // rising is a load of rising numbers in one sector.

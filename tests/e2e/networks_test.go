@@ -37,6 +37,13 @@ var twoWires = []fault{
 		goesOn: true, limit: 5 * time.Second, says: "replica-out-of-sync",
 	},
 	{
+		name:   "the replica takes no new connections on the data network",
+		long:   true,
+		hurt:   func(r *netRig, owner, other string) { r.refuse(other, newConnections, "tcp reset", owner) },
+		heal:   func(r *netRig, _, other string) { r.nft(other, "delete table inet wall") },
+		goesOn: true, limit: 2 * time.Second, says: "node-unreachable",
+	},
+	{
 		name:   "the owner's management network cut",
 		hurt:   func(r *netRig, owner, other string) { r.cutWire(lab.Management, owner, other, owner, "w") },
 		heal:   func(r *netRig, owner, other string) { r.mendWire(lab.Management, owner, other, owner, "w") },

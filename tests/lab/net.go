@@ -360,6 +360,20 @@ func (n *Network) Slow(ctx context.Context, name string, rate int) error {
 	return nil
 }
 
+// SetMTU sets the size of packets on the cables of all members.
+func (n *Network) SetMTU(ctx context.Context, mtu int) error {
+	for _, m := range n.members {
+		for _, w := range n.wires(m.witness) {
+			for ns, device := range map[string]string{m.ns: w.device(), n.hub: m.port(w)} {
+				if _, err := Run(ctx, "ip", "-n", ns, "link", "set", device, "mtu", fmt.Sprint(mtu)); err != nil {
+					return err
+				}
+			}
+		}
+	}
+	return nil
+}
+
 // Inside writes a program that runs another one in the initiators' namespace, and returns its path.
 func (n *Network) Inside(program string) (string, error) {
 	path := filepath.Join(n.Dir, filepath.Base(program))
