@@ -4,6 +4,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/twinsan/twinsan/replication"
 )
@@ -17,7 +18,8 @@ type links struct {
 
 func newLinks() links {
 	return links{pool: rpcPool{idle: map[replication.NodeID][]net.Conn{}},
-		probes: probes{again: make(chan struct{}, 1), failed: map[replication.NodeID]failedProbe{}}}
+		probes: probes{again: make(chan struct{}, 1), failed: map[replication.NodeID]failedProbe{},
+			good: map[replication.NodeID]time.Time{}}}
 }
 
 // detours holds the nodes that are reached over the sync network because their management address does not answer.

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"maps"
 	"strings"
 	"time"
 
@@ -44,6 +45,12 @@ func (p *presence) heard(node replication.NodeID, ok bool, now time.Time) {
 		}
 		p.silent[node] = now
 	}
+}
+
+// reached ends the silence of nodes that have answered a later probe. raft does not always tell of the next good
+// heartbeat: the one that failed may belong to an earlier term of this leader.
+func (p *presence) reached(last map[replication.NodeID]time.Time) {
+	maps.DeleteFunc(p.silent, func(n replication.NodeID, since time.Time) bool { return last[n].After(since) })
 }
 
 // look compares the heartbeats with the recorded events and returns the events that are missing.
@@ -121,6 +128,7 @@ func (c *Cluster) watchPresence() {
 				p.heard(nodeOf(o.PeerID), true, c.now())
 			}
 		case <-tick.C:
+			p.reached(c.probes.lastGood())
 			for _, x := range p.look(c.State(), c.id.Node, c.raft.State() == raft.Leader, c.now()) {
 				ctx, cancel := context.WithTimeout(c.ctx, proposeMax)
 				if err := c.AddEvent(ctx, x.severity, x.code, x.text); err != nil {

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twinsan/twinsan/replication"
 	"github.com/twinsan/twinsan/server/cluster/state"
 )
 
@@ -45,6 +46,12 @@ func TestPresence(t *testing.T) {
 	want("a short silence")
 
 	first.heard(3, false, now)
+	first.reached(map[replication.NodeID]time.Time{3: now.Add(probeEvery)})
+	pass(first, 20*time.Second)
+	want("a heartbeat of an earlier term fails late")
+
+	first.heard(3, false, now)
+	first.reached(map[replication.NodeID]time.Time{3: now.Add(-time.Second)})
 	pass(first, time.Minute)
 	want("the witness is gone", state.EventNodeGone)
 

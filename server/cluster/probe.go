@@ -24,12 +24,13 @@ const (
 	jumboFrame = 9216
 )
 
-// probes holds the members whose last probe failed.
+// probes holds the outcomes of probes.
 type probes struct {
 	again chan struct{} // has a value if the next probes should not wait
 
 	mu     sync.Mutex
-	failed map[replication.NodeID]failedProbe
+	failed map[replication.NodeID]failedProbe // members whose last probe failed
+	good   map[replication.NodeID]time.Time   // when the last probe began that a member answered, at any address
 }
 
 // Unreached says why a member takes no new connection.
@@ -44,9 +45,12 @@ type failedProbe struct {
 }
 
 // note records the outcome of a probe.
-func (p *probes) note(n replication.NodeID, outcome Unreached) {
+func (p *probes) note(n replication.NodeID, began time.Time, outcome Unreached) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if outcome.Err == nil || outcome.SyncOnly {
+		p.good[n] = began
+	}
 	f, known := p.failed[n]
 	switch {
 	case outcome.Err == nil:
@@ -56,6 +60,12 @@ func (p *probes) note(n replication.NodeID, outcome Unreached) {
 	default:
 		p.failed[n] = failedProbe{outcome, time.Now()}
 	}
+}
+
+func (p *probes) lastGood() map[replication.NodeID]time.Time {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return maps.Clone(p.good)
 }
 
 // called notes that a member has connected to this one. If it was not reached, it may have just come back.
@@ -75,6 +85,7 @@ func (p *probes) pause(s *State) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	maps.DeleteFunc(p.failed, func(n replication.NodeID, _ failedProbe) bool { return s.Node(n) == nil })
+	maps.DeleteFunc(p.good, func(n replication.NodeID, _ time.Time) bool { return s.Node(n) == nil })
 	if len(p.failed) > 0 {
 		return probeAgain
 	}
@@ -97,11 +108,11 @@ func (c *Cluster) Unreached() map[replication.NodeID]Unreached {
 // probeMembers probes all other members until this one closes.
 func (c *Cluster) probeMembers() {
 	for {
-		s := c.LastState()
+		s, began := c.LastState(), c.now()
 		var group sync.WaitGroup
 		for _, n := range s.Nodes {
 			if n.ID != c.id.Node && !c.isLost(n.ID) {
-				group.Go(func() { c.probes.note(n.ID, c.probe(n)) })
+				group.Go(func() { c.probes.note(n.ID, began, c.probe(n)) })
 			}
 		}
 		group.Wait()

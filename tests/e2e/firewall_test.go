@@ -141,6 +141,33 @@ func TestHiddenFirewall(t *testing.T) {
 	told("long messages get no answer")
 }
 
+// TestFirewallForgets has the firewalls of all members lose their state: they drop the packets of open connections
+// silently, and let new ones pass. Hosts wait as for a cut link, and no node is called gone.
+func TestFirewallForgets(t *testing.T) {
+	scenario(t)
+	r := upFirewalled(t)
+	load := r.verify(r.both(r.volume("demo").LUN), 0, 16*mib, "--failover", "--io-timeout", "20", "--iodepth", "1")
+	load.progress(100, 30*time.Second)
+	const note = "tcp flags & (syn | ack) == syn ct mark set 1"
+	for _, node := range []string{"a", "b", "w"} {
+		r.nft(node, "add table inet wall",
+			"add chain inet wall out { type filter hook output priority 0; }", "add rule inet wall out "+note,
+			"add chain inet wall in { type filter hook input priority 0; }", "add rule inet wall in "+note,
+			"add rule inet wall in tcp dport != 3260 ct mark != 1 drop")
+	}
+	load.progress(100, 30*time.Second)
+	if pause := load.stop().Failover.MaxGapMS; pause > 8000 {
+		t.Errorf("the host waited %.0f ms", pause)
+	}
+	if *rounds > 3 {
+		r.wait(16 * time.Second) // raft gives a heartbeat up after 3 s, and a node is gone 10 s later
+	}
+	r.must(r.c.WaitHealthy(r.ctx, time.Minute), "new connections")
+	if events := r.cli("events"); strings.Contains(events, "node-gone") {
+		t.Errorf("a node that answers is called gone:\n%s", events)
+	}
+}
+
 // rising is a load of rising numbers in one sector.
 type rising struct {
 	acked  atomic.Int64 // the newest number that was acknowledged
