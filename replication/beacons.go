@@ -98,10 +98,10 @@ func (n *Node) beacon(p *peer, b *wire.BeaconBody) {
 
 // queueBeacon queues a beacon or the answer to one.
 func queueBeacon(l *link.Link, t wire.Type, b *wire.BeaconBody) {
-	out := l.Begin()
+	out := l.BeginExpress()
 	at := len(out)
 	out = wire.AppendBeacon(wire.Begin(out), b)
-	l.Queue(wire.End(out, at, wire.Header{Type: t}, len(out)-at-wire.HeaderLen))
+	l.QueueExpress(wire.End(out, at, wire.Header{Type: t}, len(out)-at-wire.HeaderLen))
 }
 
 // beaconNow makes the ticker send beacons at once.

@@ -12,7 +12,10 @@ import (
 )
 
 // redirect sends a request to the owner, or holds it until there is one.
-func (v *Volume) redirect(r *Request) {
+func (v *Volume) redirect(r *Request) { v.redirectAfter(r, nil) }
+
+// redirectAfter is redirect for a request that may have waited for its turn on a link.
+func (v *Volume) redirectAfter(r *Request, turn *link.Link) {
 	n := v.node
 	now := n.now()
 	v.mu.Lock()
@@ -30,11 +33,29 @@ func (v *Volume) redirect(r *Request) {
 	if l := v.ownerLink(); l != nil {
 		epoch := v.g.Record().Epoch
 		v.mu.Unlock()
-		n.forward(v, l, epoch, r)
+		if l != turn && r.Op != OpRead && len(r.Data) >= forwardWaits && l.Crowded() {
+			v.awaitTurn(r, l)
+		} else {
+			n.forward(v, l, epoch, r)
+		}
 		return
 	}
 	v.holdLocked(r, now, false)
 	v.mu.Unlock()
+}
+
+// forwardWaits is the length of data from which a request waits for room on a crowded link.
+const forwardWaits = 16 << 10
+
+// awaitTurn redirects a request when the link has room. In the link's queue it would grow too old (Z3), and be sent
+// again and again. BOUNDED: by the buffers of the hosts' sessions.
+func (v *Volume) awaitTurn(r *Request, l *link.Link) {
+	ownData(r)
+	v.node.spawn(func() {
+		l.WithRoom(func() { v.redirectAfter(r, l) })
+		l.SendSoon()
+		v.node.sendAnswers()
+	})
 }
 
 // SettleForwards returns when no request that was abandoned before the call can take effect at an owner
@@ -91,7 +112,7 @@ func (n *Node) forward(v *Volume, l *link.Link, epoch vol.Epoch, r *Request) {
 	}
 	ownData(r) // kept, to be sent again if the owner refuses
 	// Once r is in the table, another goroutine may complete it. So its data is copied to the link first.
-	abandoned, out := r.Abandoned, l.Begin()
+	abandoned, out := r.Abandoned, l.BeginExpress()
 	at := len(out)
 	out = wire.AppendForward(wire.Begin(out), &b)
 	metaLen := len(out) - at - wire.HeaderLen
@@ -103,7 +124,7 @@ func (n *Node) forward(v *Volume, l *link.Link, epoch vol.Epoch, r *Request) {
 	if gone {
 		out = out[:at]
 	}
-	if !l.Queue(out) || gone { // it never left
+	if !l.QueueExpress(out) || gone { // it never left
 		n.endForwards(errNeverSent, func(x *forwarded) bool { return x.l == l && x.r == r })
 	}
 }

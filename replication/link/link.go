@@ -14,7 +14,7 @@ import (
 
 // Link is one connection to another node. Frames are appended to out under the mutex and written by the
 // first caller of Send. A caller that finds a write under way leaves its frames to that writer. Bulk
-// frames alternate with them. One goroutine reads.
+// frames alternate with them, express frames overtake them. One goroutine reads.
 type Link struct {
 	Peer reign.NodeID
 	// Incarnation of the process at the other end, once it has greeted.
@@ -37,6 +37,7 @@ type Link struct {
 	calls   map[uint64]chan Reply
 	callID  uint64
 
+	express express
 	pending atomic.Bool  // out is not empty
 	ahead   atomic.Int64 // bytes written since the last read: the peer may not have read them
 	wake    chan struct{}
@@ -72,6 +73,7 @@ func New(peer reign.NodeID, c net.Conn, clock func() reign.Instant, late time.Du
 	l := &Link{
 		Peer: peer, Drained: make(chan struct{}), conn: c, clock: clock, late: late,
 		calls: map[uint64]chan Reply{}, wake: make(chan struct{}, 1), closed: make(chan struct{}),
+		express: express{turn: make(chan struct{}, 1), room: make(chan struct{}, 1)},
 	}
 	if t, ok := c.(interface{ NetConn() net.Conn }); ok {
 		l.records, _ = t.NetConn().(*recordConn)
@@ -93,7 +95,7 @@ func (l *Link) Queue(out []byte) bool {
 	if l.err != nil {
 		return false
 	}
-	l.out.frames = out
+	l.out.extend(out)
 	if n := l.out.len(); n > maxUnsent {
 		l.failLocked(fmt.Errorf("node %d takes no data: %d bytes wait for it", l.Peer, n))
 		return false
@@ -129,7 +131,7 @@ func (l *Link) Send() {
 	}
 	if l.out.len() <= inlineUnsent && l.out.len()+int(l.ahead.Load()) <= inlineAhead && len(l.bulk) == 0 {
 		l.writing = true
-		l.writeOutLocked() // only once: the link's goroutine writes frames that come meanwhile
+		l.writeOutLocked(false) // only once: the link's goroutine writes frames that come meanwhile
 		l.writing = false
 	}
 	left := l.err == nil && (l.out.len() > 0 || len(l.bulk) > 0)
@@ -175,7 +177,7 @@ func (l *Link) writeLocked() {
 	l.writing = true
 	for l.err == nil && (l.out.len() > 0 || len(l.bulk) > 0) {
 		if l.out.len() > 0 {
-			l.writeOutLocked()
+			l.writeOutLocked(true)
 		}
 		if l.err == nil && len(l.bulk) > 0 {
 			l.writeBulkLocked()
@@ -184,14 +186,15 @@ func (l *Link) writeLocked() {
 	l.writing = false
 }
 
-func (l *Link) writeOutLocked() {
+func (l *Link) writeOutLocked(yield bool) {
 	q := l.out
 	l.out, l.spare = l.spare, queue{}
+	l.express.taken()
 	l.pending.Store(len(l.bulk) > 0)
 	l.ahead.Add(int64(q.len()))
 	l.mu.Unlock()
 	w := l.beginWrite()
-	q.writeTo(&w)
+	l.writeQueue(&w, &q, yield)
 	err := w.end()
 	l.mu.Lock()
 	l.spare = q.emptied()

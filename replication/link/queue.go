@@ -4,13 +4,16 @@ import "sync/atomic"
 
 // queue is frames in the order in which they are sent.
 type queue struct {
+	express       []byte // go first
 	frames        []byte
 	attached      []attachment
 	attachedBytes int
+	paused        int // length of frames at the last attachment
 }
 
 // attachment is the data part of a queued frame. It stays in the buffer of its sender until it is written, which saves
-// a copy. Unlike a bulk frame, it keeps its place in the stream.
+// a copy. Unlike a bulk frame, it keeps its place in the stream. An attachment without data only marks the end of a
+// frame.
 type attachment struct {
 	at      int // in queue.frames, behind the frame's meta part
 	data    []byte
@@ -30,29 +33,24 @@ func (r *Readers) Any() bool { return r.n.Load() > 0 }
 func (q *queue) attach(at int, data []byte, readers *Readers) {
 	readers.n.Add(1)
 	q.attached = append(q.attached, attachment{at, data, readers})
-	q.attachedBytes += len(data)
+	q.attachedBytes, q.paused = q.attachedBytes+len(data), at
+}
+
+// extend replaces the frames by a longer run of whole ones.
+func (q *queue) extend(frames []byte) {
+	if q.frames = frames; len(frames)-q.paused >= expressEvery {
+		q.attached, q.paused = append(q.attached, attachment{at: len(frames)}), len(frames)
+	}
 }
 
 // len is the number of bytes to send.
-func (q *queue) len() int { return len(q.frames) + q.attachedBytes }
-
-// writeTo passes all bytes to w, in order.
-func (q *queue) writeTo(w *writer) {
-	at := 0
-	for _, a := range q.attached {
-		w.write(q.frames[at:a.at])
-		w.write(a.data)
-		a.readers.n.Add(-1) // not later: the peer's answer may come while the rest is written
-		at = a.at
-	}
-	w.write(q.frames[at:])
-}
+func (q *queue) len() int { return len(q.express) + len(q.frames) + q.attachedBytes }
 
 // emptied returns an empty queue that uses the memory of q again, unless that is very large.
 func (q *queue) emptied() queue {
-	if cap(q.frames) > 16<<20 {
+	if cap(q.frames)+cap(q.express) > 16<<20 {
 		return queue{}
 	}
 	clear(q.attached)
-	return queue{frames: q.frames[:0], attached: q.attached[:0]}
+	return queue{express: q.express[:0], frames: q.frames[:0], attached: q.attached[:0]}
 }

@@ -46,3 +46,22 @@ func (w *writer) end() error {
 	}
 	return w.err
 }
+
+// writeQueue passes all bytes of q to w, in order. With yield, later express frames overtake them. These get
+// half of the link at most.
+func (l *Link) writeQueue(w *writer, q *queue, yield bool) {
+	w.write(q.express)
+	at, owed := 0, len(q.express)
+	for _, a := range q.attached {
+		w.write(q.frames[at:a.at])
+		if a.readers != nil {
+			w.write(a.data)
+			a.readers.n.Add(-1) // not later: the peer's answer may come while the rest is written
+		}
+		if owed -= a.at - at + len(a.data); owed <= 0 && yield {
+			owed = l.overtake(w)
+		}
+		at = a.at
+	}
+	w.write(q.frames[at:])
+}

@@ -1,0 +1,85 @@
+package link
+
+import "sync/atomic"
+
+// Hosts may bring writes faster than a link carries them, until hundreds of MiB wait in its queue: seconds at 1 Gbit/s.
+// Some frames are of no use that late, because their age counts: beacons and their answers (L1), and forwarded requests
+// (Z3). These express frames overtake the others, and keep their order among themselves.
+
+const (
+	// expressEvery is how many bytes of other frames may be written before the express frames get their turn.
+	expressEvery = 256 << 10
+	// expressMax is the length of waiting express frames at which senders of data wait (Crowded).
+	expressMax = 1 << 20
+)
+
+// express is what a link knows of its express frames besides their bytes, which are in its queue.
+type express struct {
+	spare []byte // used by the writer
+
+	full    atomic.Bool   // expressMax bytes wait
+	waiting atomic.Int32  // callers of WithRoom
+	turn    chan struct{} // has a value while one of them is first
+	room    chan struct{} // gets a value when full ends
+}
+
+// BeginExpress is Begin for express frames. The caller passes the result to QueueExpress.
+func (l *Link) BeginExpress() []byte {
+	l.mu.Lock()
+	return l.out.express
+}
+
+// QueueExpress is Queue for express frames.
+func (l *Link) QueueExpress(frames []byte) bool {
+	if l.err == nil {
+		l.out.express = frames
+		l.express.full.Store(len(frames) >= expressMax)
+	}
+	return l.Queue(l.out.frames)
+}
+
+// Crowded says whether an express frame with data should wait for its turn, by WithRoom.
+func (l *Link) Crowded() bool { return l.express.full.Load() || l.express.waiting.Load() > 0 }
+
+// WithRoom calls queue when few express frames wait, or when the link is closed. Callers take turns.
+func (l *Link) WithRoom(queue func()) {
+	x := &l.express
+	x.waiting.Add(1)
+	defer x.waiting.Add(-1)
+	x.turn <- struct{}{}
+	defer func() { <-x.turn }()
+	for x.full.Load() && !l.over.Load() {
+		select {
+		case <-x.room:
+		case <-l.closed:
+		}
+	}
+	queue()
+}
+
+// taken notes that the writer has taken the express frames. Called with mu.
+func (x *express) taken() {
+	if x.full.Swap(false) {
+		select {
+		case x.room <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// overtake writes the express frames that have come since the writer took its queue, and returns their length.
+func (l *Link) overtake(w *writer) int {
+	l.mu.Lock()
+	frames := l.out.express
+	if len(frames) == 0 {
+		l.mu.Unlock()
+		return 0
+	}
+	l.out.express, l.express.spare = l.express.spare, nil
+	l.express.taken()
+	l.mu.Unlock()
+	l.ahead.Add(int64(len(frames)))
+	w.write(frames)
+	l.express.spare = frames[:0]
+	return len(frames)
+}
