@@ -81,7 +81,7 @@ func TestWriteAfterSurvey(t *testing.T) {
 		v := a.Volume(1)
 		v.mu.Lock()
 		defer v.mu.Unlock()
-		for h := v.locks.holders.head; h != nil; h = h.next {
+		for h := v.locks.others.head; h != nil; h = h.next {
 			if h.start <= op.Start && op.Start+vol.BlockNo(op.Count) <= h.end && !h.exclusive {
 				return
 			}

@@ -141,7 +141,7 @@ func TestCloneBetweenOwners(t *testing.T) {
 		v := c.Volume(2)
 		v.mu.Lock()
 		defer v.mu.Unlock()
-		return len(v.owner.loans) == 0 && v.locks.shared == 0
+		return len(v.owner.loans) == 0 && v.locks.others.head == nil
 	})
 	b.equal()
 	eventually(t, "the move", func() bool {

@@ -370,7 +370,7 @@ func filledStandsStill(t *testing.T, disk bool) {
 		v := a.Volume(1)
 		v.mu.Lock()
 		defer v.mu.Unlock()
-		return v.locks.shared > 0
+		return v.locks.others.head != nil
 	})
 	a.writesSoon(t)
 	close(end)

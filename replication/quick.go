@@ -32,7 +32,7 @@ func (v *Volume) quick(r *Request, elsewhere func()) bool {
 	}
 	w.hold = hold{start: start, end: end, exclusive: true, work: w}
 	v.mu.Lock()
-	if !v.serves() || v.astray(r) || !v.locks.free(&w.hold, nil) {
+	if !v.serves() || v.astray(r) || !v.locks.free(&w.hold) {
 		v.mu.Unlock()
 		v.node.works.put(w)
 		return false

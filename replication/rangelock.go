@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"cmp"
 	"sync/atomic"
 
 	"github.com/twinsan/twinsan/vol"
@@ -20,6 +21,8 @@ type hold struct {
 	exclusive  bool
 	granted    bool
 	waited     bool          // it was not granted at once
+	blocks     bool          // it is or was the blocker of a waiter
+	blocker    *hold         // of a waiter: one that it conflicts with; nil: that has left
 	work       *work         // sequenced when granted; nil: ready is closed
 	ready      chan struct{} // closed when granted
 	term       uint64        // Volume.term when the lock was requested
@@ -59,6 +62,14 @@ func (l *holdList) remove(h *hold) {
 	h.prev, h.next = nil, nil
 }
 
+// conflict returns the last hold of a list, up to last, that conflicts with h, or nil.
+func (h *hold) conflict(last *hold) *hold {
+	for last != nil && !last.conflicts(h) {
+		last = last.prev
+	}
+	return last
+}
+
 // The filter counts exclusive holders and waiters, by hash of 64 KiB granule. So in the usual case,
 // without any nearby, one load decides: no list is walked, and cached reads need no mutex.
 const (
@@ -67,15 +78,25 @@ const (
 	wideGranules  = 256  // longer holds count in wide instead
 )
 
+// A short range is not longer than a region, so it ends in the next one at the latest. Each part of a write is short.
+const (
+	regionBlocks = 64
+	writerLists  = 256
+)
+
 // rangeLock is the lock table of one volume. The volume's mutex guards everything except the filter.
 // Waiters with overlapping ranges are served in order.
+//
+// Many hosts have thousands of writes under way to one volume, and hundreds of them wait. So a waiter is looked at again
+// only when its blocker has left, and not with each release.
 type rangeLock struct {
 	filter  [filterSize]atomic.Int32
 	wide    atomic.Int32
-	holders holdList
+	writers [writerLists]holdList // holders of one short exclusive range, by the region in which it begins
+	others  holdList              // all other holders
 	waiters holdList
-	shared  int // holders with a range that is not exclusive
-	alone   int // exclusive holders
+	alone   int  // exclusive holders
+	freed   bool // some waiter has no blocker
 }
 
 func slot(granule uint64) uint64 { return (granule * 0x9e3779b97f4a7c15) >> 52 }
@@ -105,13 +126,21 @@ func (l *rangeLock) clear(start, end vol.BlockNo) bool {
 	return true
 }
 
-func (l *rangeLock) count(h *hold, d int32) {
-	if !h.exclusive || h.from < h.to {
-		l.shared += int(d)
+// holders returns the list that has h while it is granted.
+func (l *rangeLock) holders(h *hold) *holdList {
+	if !h.exclusive || h.from < h.to || h.end-h.start > regionBlocks {
+		return &l.others
 	}
-	if h.exclusive {
-		l.alone += int(d)
+	return &l.writers[h.start/regionBlocks%writerLists]
+}
+
+// writerIn returns a holder of a short exclusive range that conflicts with h in [start, end), or nil.
+func (l *rangeLock) writerIn(h *hold, start, end vol.BlockNo) (o *hold) {
+	first := max(start/regionBlocks, 1) - 1
+	for r := first; o == nil && r*regionBlocks < end && r < first+writerLists; r++ {
+		o = h.conflict(l.writers[r%writerLists].tail)
 	}
+	return o
 }
 
 // mark adds h to the filter (d is 1) or removes it (-1).
@@ -129,20 +158,29 @@ func (l *rangeLock) mark(h *hold, d int32) {
 	}
 }
 
-func (l *rangeLock) free(h *hold, waiters *hold) bool {
-	if l.shared > 0 && h.exclusive || !l.clear(h.start, h.end) || h.from < h.to && !l.clear(h.from, h.to) {
-		for o := l.holders.head; o != nil; o = o.next {
-			if o.conflicts(h) {
-				return false
-			}
-		}
+// free returns true if h would be granted now.
+func (l *rangeLock) free(h *hold) bool { return l.blocker(h, l.waiters.tail) == nil }
+
+// blocker returns a hold that h has to wait for, or nil. before is the waiter in front of h. The nearest one is
+// preferred, so that writes to one block each wait for their predecessor.
+func (l *rangeLock) blocker(h, before *hold) *hold {
+	o := h.conflict(before)
+	near := !l.clear(h.start, h.end) || h.from < h.to && !l.clear(h.from, h.to)
+	if o == nil && (near || h.exclusive) {
+		o = h.conflict(l.others.tail)
 	}
-	for o := l.waiters.head; o != nil && o != waiters; o = o.next {
-		if o.conflicts(h) {
-			return false
-		}
+	if o == nil && near {
+		o = cmp.Or(l.writerIn(h, h.start, h.end), l.writerIn(h, h.from, h.to))
 	}
-	return true
+	return o
+}
+
+// waits finds the blocker of h, and returns true if there is one.
+func (l *rangeLock) waits(h, before *hold) bool {
+	if h.blocker = l.blocker(h, before); h.blocker != nil {
+		h.blocker.blocks = true
+	}
+	return h.blocker != nil
 }
 
 // idle returns true if no operation that writes holds a range or waits to be sequenced.
@@ -161,7 +199,7 @@ func (l *rangeLock) idle() bool {
 // acquire grants h now and returns true, or queues it. A queued h is granted later: that closes
 // h.ready, or passes h.work to the function given to release.
 func (l *rangeLock) acquire(h *hold) bool {
-	free := l.free(h, nil)
+	free := !l.waits(h, l.waiters.tail)
 	l.mark(h, 1)
 	if free {
 		l.grant(h)
@@ -174,8 +212,10 @@ func (l *rangeLock) acquire(h *hold) bool {
 
 func (l *rangeLock) grant(h *hold) {
 	h.granted = true
-	l.count(h, 1)
-	l.holders.push(h)
+	l.holders(h).push(h)
+	if h.exclusive {
+		l.alone++
+	}
 }
 
 // release removes h, granted or waiting, and calls next for the work of every waiter that can be
@@ -188,20 +228,31 @@ func (l *rangeLock) release(h *hold, next func(*work)) {
 // leave is release without granting waiters.
 func (l *rangeLock) leave(h *hold) {
 	l.mark(h, -1)
+	for w := l.waiters.head; w != nil && h.blocks; w = w.next {
+		if w.blocker == h {
+			w.blocker, l.freed = nil, true
+		}
+	}
+	h.blocks, h.blocker = false, nil
 	if !h.granted {
 		l.waiters.remove(h)
 		return
 	}
-	l.holders.remove(h)
-	l.count(h, -1)
-	h.granted = false
+	l.holders(h).remove(h)
+	if h.granted = false; h.exclusive {
+		l.alone--
+	}
 }
 
 // rescan grants all waiters that can be granted now, in order.
 func (l *rangeLock) rescan(next func(*work)) {
+	if !l.freed {
+		return
+	}
+	l.freed = false
 	for w := l.waiters.head; w != nil; {
 		following := w.next
-		if l.free(w, w) {
+		if w.blocker == nil && !l.waits(w, w.prev) {
 			l.waiters.remove(w)
 			l.grant(w)
 			if w.work != nil {

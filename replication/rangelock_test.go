@@ -41,7 +41,7 @@ func TestRangeLockOrder(t *testing.T) {
 	}
 	l.release(wb, next)
 	l.release(wc, next)
-	if !l.clear(0, 1000) || l.holders.head != nil || l.waiters.head != nil {
+	if !l.clear(0, 1000) || l.writers != [writerLists]holdList{} || l.waiters.head != nil {
 		t.Error("something is left over")
 	}
 }
@@ -106,17 +106,25 @@ func TestRangeLockRandom(t *testing.T) {
 				break
 			}
 		} else {
-			start := vol.BlockNo(r.Uint64N(64))
+			place := func() vol.BlockNo { // around the borders of regions, some of which share a list
+				return vol.BlockNo(r.Uint64N(3)*writerLists/2*regionBlocks + r.Uint64N(3*regionBlocks))
+			}
+			start := place()
 			if r.IntN(50) == 0 {
 				start = 0
 			}
 			length := 1 + vol.BlockNo(r.Uint64N(8))
-			if r.IntN(50) == 0 {
+			switch r.IntN(50) {
+			case 0:
 				length = wideGranules*granuleBlocks + 100
+			case 1:
+				length = 2 * writerLists * regionBlocks
+			case 2, 3, 4, 5, 6:
+				length = regionBlocks - 1 + vol.BlockNo(r.IntN(3))
 			}
 			h := &hold{start: start, end: start + length, exclusive: r.IntN(3) > 0, ready: make(chan struct{})}
 			if h.exclusive && r.IntN(4) == 0 { // a clone
-				h.from = vol.BlockNo(r.Uint64N(64))
+				h.from = place()
 				h.to = h.from + 1 + vol.BlockNo(r.Uint64N(8))
 			}
 			l.acquire(h)
@@ -138,12 +146,31 @@ func TestRangeLockRandom(t *testing.T) {
 				}
 			}
 		}
-		stuck := len(live) > 0
-		for h := range live {
-			stuck = stuck && !h.granted
+		ahead := map[*hold]bool{}
+		for w := l.waiters.head; w != nil; w = w.next {
+			if b := w.blocker; !live[b] || !b.conflicts(w) || !b.granted && !ahead[b] {
+				t.Fatalf("[%d,%d) waits for nothing", w.start, w.end)
+			}
+			ahead[w] = true
 		}
-		if stuck {
-			t.Fatal("everybody waits")
-		}
+	}
+}
+
+// A release costs nothing for waiters that wait for another hold: their ranges are not looked at.
+func TestRangeLockLeavesOtherWaiters(t *testing.T) {
+	var l rangeLock
+	write := func(block vol.BlockNo) *hold {
+		h := &hold{start: block, end: block + 1, exclusive: true, ready: make(chan struct{})}
+		l.acquire(h)
+		return h
+	}
+	first, elsewhere := write(0), write(100)
+	waiter, behind := write(0), write(100)
+	waiter.end = waiter.start // whoever looks finds no conflict
+	if l.release(elsewhere, nil); waiter.granted || !behind.granted {
+		t.Errorf("granted: %t for the other block, %t for the same", waiter.granted, behind.granted)
+	}
+	if l.release(first, nil); !waiter.granted {
+		t.Error("it waits although its blocker has left")
 	}
 }
