@@ -87,8 +87,8 @@ const (
 // rangeLock is the lock table of one volume. The volume's mutex guards everything except the filter.
 // Waiters with overlapping ranges are served in order.
 //
-// Many hosts have thousands of writes under way to one volume, and hundreds of them wait. So a waiter is looked at again
-// only when its blocker has left, and not with each release.
+// Many hosts have thousands of writes under way to one volume, and hundreds of them wait. So a waiter is looked at
+// again only when its blocker has left, and not with each release.
 type rangeLock struct {
 	filter  [filterSize]atomic.Int32
 	wide    atomic.Int32

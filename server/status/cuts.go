@@ -56,7 +56,7 @@ func cutProblems(s *Status) (list []Problem) {
 	for _, c := range s.Cuts {
 		risk := s.Risk.Text
 		if c.SyncOnly {
-			risk = fmt.Sprintf("without an open connection, node %s sends it no copies and no commands of hosts", c.From)
+			risk = fmt.Sprintf("node %s needs that way for copies, and for the commands of hosts", c.From)
 		}
 		list = append(list, Problem{Degraded, "node-unreachable", fmt.Sprintf("node %s, from node %s", c.To, c.From),
 			fmt.Sprintf("node %s runs, and node %s cannot connect to it (%s)", c.To, c.From, c.Reason),
