@@ -26,6 +26,7 @@ type client struct {
 	regs     [][]*register // by volume
 	current  atomic.Pointer[command]
 	busy     bool           // an attempt at it ended with BUSY
+	orphaned bool           // the last command without an answer has lost its process
 	done     []atomic.Int64 // by volume: when its newest good write ended, in nanoseconds of the clock
 	room     []byte         // for the next read; nil: a new one
 	last     int            // volume that was written in its turn
@@ -100,7 +101,7 @@ func (c *client) do(vol vol.ID, mk func() *replication.Request) (*replication.Re
 		}
 		r := mk()
 		if err := c.ask(s, vol, r); err != nil {
-			c.path = c.path%replication.NodeID(c.w.nodes) + 1
+			c.path, c.orphaned = c.path%replication.NodeID(c.w.nodes)+1, s.p.isDead()
 			return nil, err
 		}
 		if !errors.Is(r.Err, replication.ErrBusy) {
@@ -573,6 +574,9 @@ func (c *client) lock(v int) {
 	mine := uint64(c.id+1)<<32 | c.lockSeq
 	done, known := swap(0, mine)
 	if !known {
+		if c.orphaned { // a read does not wait for what a dead process has left on the wire (Z1)
+			time.Sleep(3 * w.delay)
+		}
 		if token, ok = look(); !ok {
 			return
 		}

@@ -144,6 +144,10 @@ func (w *world) brokenWhileTakenIn() {
 	counts := func() bool { return len(w.court.record(1).InSync) > 1 }
 	for i := time.Duration(0); i < 20 && !counts(); i++ {
 		begun := w.resyncs.Load()
+		if i%3 == 2 { // after more failures with one process no event tells of the next attempt (Y12)
+			w.killReplica()
+			w.revive(2)
+		}
 		w.eventually(time.Now().Add(10*time.Second), func() bool { return w.resyncs.Load() > begun || counts() })
 		time.Sleep(i * 70 * time.Millisecond)
 		w.breakLinks()
