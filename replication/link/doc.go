@@ -5,6 +5,7 @@
 // the link that it has opened, and gets the answers on the same one.
 //
 // Link is the connection, Pending a call under way. Long data is not copied into the buffers of a link:
-// it is sent from where it is (QueueWith, CallBulk), and received into a Body. Records wraps the socket
-// below TLS, so that a link knows whether more data has come.
+// it is sent from where it is (QueueWith, CallBulk), and received into a Body. Frames whose age counts
+// overtake the others (QueueExpress). Records wraps the socket below TLS, so that a link knows whether more
+// data has come.
 package link

@@ -23,21 +23,6 @@ type express struct {
 	room    chan struct{} // gets a value when full ends
 }
 
-// BeginExpress is Begin for express frames. The caller passes the result to QueueExpress.
-func (l *Link) BeginExpress() []byte {
-	l.mu.Lock()
-	return l.out.express
-}
-
-// QueueExpress is Queue for express frames.
-func (l *Link) QueueExpress(frames []byte) bool {
-	if l.err == nil {
-		l.out.express = frames
-		l.express.full.Store(len(frames) >= expressMax)
-	}
-	return l.Queue(l.out.frames)
-}
-
 // Crowded says whether an express frame with data should wait for its turn, by WithRoom.
 func (l *Link) Crowded() bool { return l.express.full.Load() || l.express.waiting.Load() > 0 }
 
@@ -65,21 +50,4 @@ func (x *express) taken() {
 		default:
 		}
 	}
-}
-
-// overtake writes the express frames that have come since the writer took its queue, and returns their length.
-func (l *Link) overtake(w *writer) int {
-	l.mu.Lock()
-	frames := l.out.express
-	if len(frames) == 0 {
-		l.mu.Unlock()
-		return 0
-	}
-	l.out.express, l.express.spare = l.express.spare, nil
-	l.express.taken()
-	l.mu.Unlock()
-	l.ahead.Add(int64(len(frames)))
-	w.write(frames)
-	l.express.spare = frames[:0]
-	return len(frames)
 }

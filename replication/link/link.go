@@ -113,6 +113,21 @@ func (l *Link) QueueWith(out, data []byte, readers *Readers) bool {
 	return l.Queue(out)
 }
 
+// BeginExpress is Begin for express frames. The caller passes the result to QueueExpress.
+func (l *Link) BeginExpress() []byte {
+	l.mu.Lock()
+	return l.out.express
+}
+
+// QueueExpress is Queue for express frames.
+func (l *Link) QueueExpress(frames []byte) bool {
+	if l.err == nil {
+		l.out.express = frames
+		l.express.full.Store(len(frames) >= expressMax)
+	}
+	return l.Queue(l.out.frames)
+}
+
 // Append queues one frame.
 func (l *Link) Append(h wire.Header, meta, data []byte) {
 	l.Queue(wire.AppendFrame(l.Begin(), h, meta, data))

@@ -65,3 +65,20 @@ func (l *Link) writeQueue(w *writer, q *queue, yield bool) {
 	}
 	w.write(q.frames[at:])
 }
+
+// overtake writes the express frames that have come since the writer took its queue, and returns their length.
+func (l *Link) overtake(w *writer) int {
+	l.mu.Lock()
+	frames := l.out.express
+	if len(frames) == 0 {
+		l.mu.Unlock()
+		return 0
+	}
+	l.out.express, l.express.spare = l.express.spare, nil
+	l.express.taken()
+	l.mu.Unlock()
+	l.ahead.Add(int64(len(frames)))
+	w.write(frames)
+	l.express.spare = frames[:0]
+	return len(frames)
+}

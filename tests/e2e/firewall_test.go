@@ -46,11 +46,15 @@ func upFirewalled(t *testing.T) *netRig {
 // nft changes the firewall of a member's machine.
 func (r *netRig) nft(node string, rules ...string) {
 	r.Helper()
-	var err error
+	r.must(r.tryNft(node, rules...), "nft on node %s", node)
+}
+
+func (r *netRig) tryNft(node string, rules ...string) (err error) {
+	r.Helper()
 	r.must(r.n.DoOn(node, func() {
 		_, err = lab.Run(r.ctx, "nft", strings.Join(rules, "; "))
 	}), "network of node %s", node)
-	r.must(err, "nft on node %s", node)
+	return err
 }
 
 func (r *netRig) refuse(node, what, how string, from ...string) {
@@ -146,9 +150,12 @@ func TestHiddenFirewall(t *testing.T) {
 func TestFirewallForgets(t *testing.T) {
 	scenario(t)
 	r := upFirewalled(t)
+	const note = "tcp flags & (syn | ack) == syn ct mark set 1"
+	if err := r.tryNft("w", "add table inet try", "add chain inet try c", "add rule inet try c "+note); err != nil {
+		t.Skipf("the kernel does not track connections: %v", err)
+	}
 	load := r.verify(r.both(r.volume("demo").LUN), 0, 16*mib, "--failover", "--io-timeout", "20", "--iodepth", "1")
 	load.progress(100, 30*time.Second)
-	const note = "tcp flags & (syn | ack) == syn ct mark set 1"
 	for _, node := range []string{"a", "b", "w"} {
 		r.nft(node, "add table inet wall",
 			"add chain inet wall out { type filter hook output priority 0; }", "add rule inet wall out "+note,
