@@ -33,10 +33,8 @@ func (v *Volume) redirectAfter(r *Request, turn *link.Link) {
 	if l := v.ownerLink(); l != nil {
 		epoch := v.g.Record().Epoch
 		v.mu.Unlock()
-		if l != turn && r.Op != OpRead && len(r.Data) >= forwardWaits && l.Crowded() {
+		if patient := l != turn && r.Op != OpRead && len(r.Data) >= forwardWaits; !n.forward(v, l, epoch, r, patient) {
 			v.awaitTurn(r, l)
-		} else {
-			n.forward(v, l, epoch, r)
 		}
 		return
 	}
@@ -47,10 +45,9 @@ func (v *Volume) redirectAfter(r *Request, turn *link.Link) {
 // forwardWaits is the length of data from which a request waits for room on a crowded link.
 const forwardWaits = 16 << 10
 
-// awaitTurn redirects a request when the link has room. In the link's queue it would grow too old (Z3), and be sent
-// again and again. BOUNDED: by the buffers of the hosts' sessions.
+// awaitTurn redirects a request that has its own data when the link has room. In the link's queue it would grow too
+// old (Z3), and be sent again and again. BOUNDED: by the buffers of the hosts' sessions.
 func (v *Volume) awaitTurn(r *Request, l *link.Link) {
-	ownData(r)
 	v.node.spawn(func() {
 		l.WithRoom(func() { v.redirectAfter(r, l) })
 		l.SendSoon()
@@ -90,8 +87,9 @@ func (n *Node) SettleForwards() {
 	f.mu.Unlock()
 }
 
-// forward sends a request to the owner, with the epoch in which it was accepted (Z2).
-func (n *Node) forward(v *Volume, l *link.Link, epoch vol.Epoch, r *Request) {
+// forward sends a request to the owner, with the epoch in which it was accepted (Z2). It returns false, and sends
+// nothing, if the request is patient and the link is crowded.
+func (n *Node) forward(v *Volume, l *link.Link, epoch vol.Epoch, r *Request, patient bool) bool {
 	b := wire.ForwardBody{
 		Op: uint8(r.Op), FUA: r.FUA, Atomic: r.Atomic, Off: r.Off, Len: r.Len,
 		Stated: r.Recheck != nil, State: r.State, Source: uint64(r.Source), SourceOff: r.SourceOff,
@@ -107,12 +105,16 @@ func (n *Node) forward(v *Volume, l *link.Link, epoch vol.Epoch, r *Request) {
 		b.Limit = uint32(min(cap(r.Extents), extentsMax))
 	}
 	b.Sum = dedup.Sum(data)
-	if _, ok := r.Scratch.(Instant); !ok {
-		r.Scratch = n.now().After(n.timing.Drop)
-	}
 	ownData(r) // kept, to be sent again if the owner refuses
 	// Once r is in the table, another goroutine may complete it. So its data is copied to the link first.
 	abandoned, out := r.Abandoned, l.BeginExpress()
+	if patient && l.Crowded() { // under the link's lock, or all hosts of a burst would find room
+		l.QueueExpress(out)
+		return false
+	}
+	if _, ok := r.Scratch.(Instant); !ok {
+		r.Scratch = n.now().After(n.timing.Drop)
+	}
 	at := len(out)
 	out = wire.AppendForward(wire.Begin(out), &b)
 	metaLen := len(out) - at - wire.HeaderLen
@@ -127,6 +129,7 @@ func (n *Node) forward(v *Volume, l *link.Link, epoch vol.Epoch, r *Request) {
 	if !l.QueueExpress(out) || gone { // it never left
 		n.endForwards(errNeverSent, func(x *forwarded) bool { return x.l == l && x.r == r })
 	}
+	return true
 }
 
 // A forwarded request without an answer completes only when it cannot take effect any more. Then the
