@@ -20,8 +20,8 @@ const (
 // logQueue stands between a node and its log, which may block: the disk of its file hangs, or its reader stands still.
 // Nodes log with locks held that the I/O of hosts needs.
 //
-// While the log keeps up, Write returns when the line is written, so a crash loses none. Otherwise lines queue up, and
-// those that find no room are counted.
+// While the log keeps up, Write returns when the line is written, so a crash loses none. Otherwise lines queue up. When
+// the queue is full, new lines are dropped and counted.
 type logQueue struct {
 	to io.Writer
 

@@ -9,7 +9,7 @@ import (
 	"github.com/twinsan/twinsan/replication"
 )
 
-// links are the connections for requests to other nodes, the nodes that need a detour, and those that are not reached.
+// links holds the connections for requests to other nodes, and what this node knows about the ways to them.
 type links struct {
 	pool    rpcPool
 	detours detours

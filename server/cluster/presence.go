@@ -47,8 +47,8 @@ func (p *presence) heard(node replication.NodeID, ok bool, now time.Time) {
 	}
 }
 
-// reached ends the silence of nodes that have answered a later probe. raft does not always tell of the next good
-// heartbeat: the one that failed may belong to an earlier term of this leader.
+// reached ends the silence of nodes that have answered a later probe. If a heartbeat of an earlier
+// term fails late, raft never reports that heartbeats work again.
 func (p *presence) reached(last map[replication.NodeID]time.Time) {
 	maps.DeleteFunc(p.silent, func(n replication.NodeID, since time.Time) bool { return last[n].After(since) })
 }
