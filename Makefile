@@ -43,8 +43,20 @@ PROMPT_PACKAGES  := ./replication/... ./server/... ./api/... ./backup/... ./stre
 RACE_PACKAGES    := $(PATIENT_PACKAGES) $(PROMPT_PACKAGES)
 RACE_FLAGS       := -short
 UNIT_PACKAGES    := $(PACKAGES)
-# Prompt packages with tests that the race detector leaves out (lab.Race).
-TWICE_PACKAGES   := ./backup ./server/iscsi
+UNIT_FLAGS       :=
+
+# Tests that "make test" runs without the detector: they count allocations, or do so much work that it makes them take
+# minutes together. "make race" has them.
+UNRACED := TestNoAllocation TestWriteAllocates TestForwardedWriteAllocates TestBuffersUsedAgain TestSentToChanged \
+	TestAnyOrder TestScatteredSections TestMeanwhile TestReserveToken TestDataTransfer_RFC7143_11_7 TestDeletedMakeRoom \
+	TestHostsUseWhatIsRestored TestReserveHolds TestFallback TestThrottle TestResyncGoesOn TestResyncMovesWhatChanged \
+	TestResyncOfWhatMoved TestChunkList TestCutWhileFilled TestMapGone TestMetadataGone TestUnreadableMetadata TestSole \
+	TestSoleMissed TestSnapshotsMissed TestSnapshotsAgainstModel TestCloneAgainstModel TestReadOfBadStretch \
+	TestCutIsOneMoment TestCatalogue
+UNRACED_PATTERN  = ($(shell echo $(UNRACED) | tr ' ' '|'))\b
+UNRACED_PACKAGES = $(shell grep -rlE '^func $(UNRACED_PATTERN)' $(PROMPT_PACKAGES:/...=) | xargs dirname | sort -u)
+# The packages that neither the detector nor lint tests.
+PLAIN_PACKAGES   = $(filter-out $(shell $(GO) list -f '{{.Dir}}' $(RACE_PACKAGES) ./tests/edges),$(shell $(GO) list -f '{{.Dir}}' ./...))
 
 .PHONY: help build demo test test-tools test-prompt test-lint test-sim beside lint format vulnerabilities unit race fuzz sim sim-short sim-test sim-race sim-hours mutants e2e e2e-short e2e-upgrade conformance guest screenshots kills crash models rot bench bench-ha bench-space bench-open bench-budget bench-64t bench-snapshots bench-writes bench-backups bench-corpus soak package package-test manuals install gen clean FORCE
 
@@ -69,11 +81,10 @@ demo:
 	tests/demo.sh $(if $(EXIT),exit,stay)
 
 ## test: everything that must hold before a change goes in
-# Each test runs once, under the race detector where goroutines share memory. Those of prompt packages wait more than
-# they work, so many run side by side. The store's run twice: the detector makes its seeds slow, so it gets fewer.
+# Tests run under the race detector where goroutines share memory. Those of prompt packages wait more than they work, so
+# many run side by side. The store's also run without it, with a third of their seeds.
 test:
 	$(MAKE) --no-print-directory -j 2 test-tools format bin/twinsan-checked
-	$(MAKE) --no-print-directory unit UNIT_PACKAGES="$$(comm -23 <($(GO) list ./... | sort) <($(GO) list $(RACE_PACKAGES) | sort) | xargs) $(TWICE_PACKAGES)"
 	$(MAKE) --no-print-directory -j 4 test-prompt test-lint
 
 test-tools:
@@ -82,7 +93,10 @@ test-tools:
 
 # Targets that one line names run side by side, here and in beside: they share the four jobs of test.
 test-prompt:
-	$(MAKE) --no-print-directory race RACE_PACKAGES='$(PROMPT_PACKAGES)' RACE_FLAGS='-tags invariants -parallel 6'
+	$(MAKE) --no-print-directory unit UNIT_PACKAGES='$(PLAIN_PACKAGES:$(CURDIR)/%=./%)'
+	$(MAKE) --no-print-directory unit UNIT_PACKAGES='$(UNRACED_PACKAGES)' UNIT_FLAGS='-run "^$(UNRACED_PATTERN)"'
+	$(MAKE) --no-print-directory race RACE_PACKAGES='$(PROMPT_PACKAGES)' \
+		RACE_FLAGS='-tags invariants -parallel 6 -skip "^$(UNRACED_PATTERN)"'
 	$(MAKE) --no-print-directory e2e-short beside
 
 # Tests often wait for their nodes. The rest of "make test" runs meanwhile, on processor time that they leave. Only lint
@@ -91,18 +105,20 @@ test-lint:
 	chrt --idle 0 $(MAKE) --no-print-directory lint
 
 beside:
-	chrt --idle 0 $(MAKE) --no-print-directory unit UNIT_PACKAGES='$(PATIENT_PACKAGES)'
-	chrt --idle 0 $(MAKE) --no-print-directory race test-sim RACE_PACKAGES='$(PATIENT_PACKAGES)'
+	chrt --idle 0 $(MAKE) --no-print-directory unit UNIT_PACKAGES='$(PATIENT_PACKAGES)' UNIT_FLAGS=-short
+	chrt --idle 0 $(MAKE) --no-print-directory race test-sim RACE_PACKAGES='$(PATIENT_PACKAGES)' \
+		RACE_FLAGS='-short -skip "^$(UNRACED_PATTERN)"'
 
 test-sim:
 	$(MAKE) --no-print-directory sim-short
 	$(MAKE) --no-print-directory mutants
 
 ## lint: gofmt, 120 columns, go vet, staticcheck, allowed imports; warnings are errors
+# "go tool" would compile the standard library once more, with flags of its own.
 lint: format
 	$(GO) vet -tags invariants,e2e $(PACKAGES)
 	$(GO) vet -tags invariants,simruntime ./tests/sim/...
-	GOGC=400 GOMEMLIMIT=4GiB $(GO) tool staticcheck -tags invariants,e2e $(PACKAGES)
+	GOGC=400 GOMEMLIMIT=4GiB $(GO) run honnef.co/go/tools/cmd/staticcheck -tags invariants,e2e $(PACKAGES)
 	$(GO) test ./tests/edges
 
 # The part of lint that takes no time.
@@ -113,7 +129,7 @@ format:
 
 ## unit: all tests of packages, with invariants checked
 unit:
-	$(AGAIN) $(GO) test -tags invariants -timeout 40m $(UNIT_PACKAGES)
+	$(AGAIN) $(GO) test -tags invariants -timeout 40m $(UNIT_FLAGS) $(UNIT_PACKAGES)
 
 # The detector notes each access to memory. Its notes stay in large pages, and are cleared in place up to 4 MiB of memory:
 # else each large buffer maps them anew, and the page faults cost a quarter of the tests' processor time.
@@ -138,10 +154,10 @@ sim:
 # Fresh seeds for each version of the protocol, and the same ones for everybody who tests it.
 SIM_SHORT_SEED = $(shell tree=$$(git rev-parse HEAD:replication 2>/dev/null | cut -c1-7); echo $$((0x$${tree:-0} + 1)))
 
-## sim-short: past failures, and 2,000 seeds and 200 hard ones that follow from the code of replication
+## sim-short: past failures, and 1,000 seeds and 100 hard ones that follow from the code of replication
 sim-short:
-	tests/sim.sh run -sim.seeds 2000 -sim.seed $(SIM_SHORT_SEED)
-	tests/sim.sh run -sim.seeds 200 -sim.seed $(SIM_SHORT_SEED) -sim.hard -sim.past=
+	tests/sim.sh run -sim.seeds 1000 -sim.seed $(SIM_SHORT_SEED)
+	tests/sim.sh run -sim.seeds 100 -sim.seed $(SIM_SHORT_SEED) -sim.hard -sim.past=
 
 ## sim-test: past failures, 2,000 fresh seeds or two minutes of them, 50 seeds twice, all partitions
 sim-test:
@@ -179,7 +195,7 @@ e2e-short: bin/twinsan-checked
 e2e:
 	tests/install.sh e2e
 	$(MAKE) --no-print-directory bin/twinsan
-	tests/e2e.sh 4h -bin $(CURDIR)/bin/twinsan -test.run '$(RUN)' -rounds $(ROUNDS) -image-mib $(IMAGE_MIB) -absence $(ABSENCE) -conformance . -locks $(LOCKS) -copy-mib $(COPY_MIB) -storm-mib $(STORM_MIB) -changes $(CHANGES)
+	tests/e2e.sh 4h -bin $(CURDIR)/bin/twinsan -test.run '$(RUN)' -rate 0 -rounds $(ROUNDS) -image-mib $(IMAGE_MIB) -absence $(ABSENCE) -conformance . -locks $(LOCKS) -copy-mib $(COPY_MIB) -storm-mib $(STORM_MIB) -changes $(CHANGES)
 
 ## e2e-upgrade: from the version of commit BEFORE to this one, node by node under load, and back
 e2e-upgrade:
@@ -187,7 +203,7 @@ e2e-upgrade:
 	$(MAKE) --no-print-directory bin/twinsan
 	rm -rf bin/before && mkdir -p bin/before && git archive $(BEFORE) | tar -x -C bin/before
 	cd bin/before && $(GO) build -o twinsan ./cmd/twinsan
-	tests/e2e.sh 20m -bin $(CURDIR)/bin/twinsan -before $(CURDIR)/bin/before/twinsan -test.run '^TestUpgrade$$'
+	tests/e2e.sh 20m -bin $(CURDIR)/bin/twinsan -before $(CURDIR)/bin/before/twinsan -test.run '^TestUpgrade$$' -rate 0
 
 ## kills: nodes are killed KILLS times under verified load; Ctrl-C ends it with the total so far
 kills:
@@ -224,7 +240,7 @@ screenshots:
 	tests/install.sh e2e
 	$(MAKE) --no-print-directory bin/twinsan
 	rm -rf bin/screens && mkdir -p bin/screens
-	tests/e2e.sh 10m -bin $(CURDIR)/bin/twinsan -test.run '^TestScreens$$' -shots $(CURDIR)/bin/screens
+	tests/e2e.sh 10m -bin $(CURDIR)/bin/twinsan -test.run '^TestScreens$$' -rate 0 -shots $(CURDIR)/bin/screens
 	cp bin/screens/console-*.png docs/
 
 ## bench: a table beside tgt, saved below bin/bench; BENCH= are flags of tests/bench

@@ -108,6 +108,7 @@ func TestAgedPool(t *testing.T) {
 // TestSalvageAged: a pool has written more than the largest volume holds. A salvage keeps its blocks, except one of each
 // two that would have the same place.
 func TestSalvageAged(t *testing.T) {
+	oneClient(t)
 	const run, twins = 320, 32
 	r := &salvageRig{rig: newTiers(t, 32<<20, 32<<20)}
 	r.persist()

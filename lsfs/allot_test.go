@@ -80,6 +80,7 @@ func TestIdentityPagesStayDense(t *testing.T) {
 
 // TestSearchForSparsePagesGoesOn: a search looks at a bounded number of pages, and the next one begins behind them.
 func TestSearchForSparsePagesGoesOn(t *testing.T) {
+	oneClient(t)
 	t.Parallel()
 	s := newRig(t, 1, 48<<20).start()
 	const blocks = 3 * sparseSteps * format.EntriesPerPage

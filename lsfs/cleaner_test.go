@@ -27,6 +27,7 @@ func badSegments(s *Store) (n int) {
 // TestReadErrorsPass has a device answer no read for some seconds, in virtual time, while there is a lot to clean. What
 // the cleaner could not read it cleans later: the pool does not fill up with garbage.
 func TestReadErrorsPass(t *testing.T) {
+	oneClient(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, 24<<20)

@@ -97,6 +97,7 @@ func mustEqualAs(tb testing.TB, v *Volume, want []uint64, pattern func(uint64) [
 // what was acknowledged stays (DURABLE), an operation is there or not, the
 // counters are right (REFS, LIVE), and the store goes on.
 func TestCrashAtEveryWrite(t *testing.T) {
+	oneClient(t)
 	t.Parallel()
 	met := &coldStores{}
 	defer met.mustHaveMet(t)

@@ -406,6 +406,7 @@ func TestDeviceCrash(t *testing.T) {
 
 // TestDevicesModel changes devices at random under random operations, with power cuts.
 func TestDevicesModel(t *testing.T) {
+	oneClient(t)
 	t.Parallel()
 	met := &coldStores{}
 	defer met.mustHaveMet(t)
@@ -522,6 +523,7 @@ func TestReplaceTheOnlyDevice(t *testing.T) {
 // TestManyDevices runs a pool of 48 devices, opened in another order, and one more
 // than a pool takes.
 func TestManyDevices(t *testing.T) {
+	oneClient(t)
 	t.Parallel()
 	ctx := context.Background()
 	sizes := make([]int64, 48)

@@ -17,6 +17,7 @@ import (
 // device as it is and after a power cut at that moment, whatever of the unsynced writes
 // survives. A start that cannot read refuses; it never makes anything up.
 func TestEveryCallFails(t *testing.T) {
+	oneClient(t)
 	t.Parallel()
 	rounds := uint64(6)
 	if brief() {

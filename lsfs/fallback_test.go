@@ -271,6 +271,7 @@ func TestContradictoryCheckpoint(t *testing.T) {
 // TestBadSectorAtStart: root and directory have several pages, which a start reads at once. Whichever of them cannot be
 // read is made again from parity. The checkpoint before would not help: it has the same directory.
 func TestBadSectorAtStart(t *testing.T) {
+	oneClient(t)
 	t.Parallel()
 	const leaves = 3 * format.DirEntriesPerPage
 	r := newRig(t, 1, 256<<20)

@@ -15,6 +15,7 @@ import (
 // TestStartReadsPages opens a pool with many leaves, and overwrites some of them at once. The others come into RAM by
 // themselves if all fit there.
 func TestStartReadsPages(t *testing.T) {
+	oneClient(t)
 	const leaves, changed = preloadFrom, 200
 	r := newRig(t, 1, 256<<20)
 	r.cfg.MetadataBytes = 32 << 20

@@ -33,6 +33,7 @@ func neverFlush(c *Config) { c.FlushInterval = 10 * time.Second }
 // left is always a prefix, which holds the last durable operation (DURABLE), and scrub
 // takes nothing of what was cut off for damage.
 func TestRelaxedCrash(t *testing.T) {
+	oneClient(t)
 	t.Parallel()
 	eachSeed(t, 6, func(t *testing.T, seed uint64) {
 		rng := rand.New(rand.NewPCG(seed, 11))

@@ -157,6 +157,7 @@ func mustHold(t *testing.T, v *Volume, first, blocks int, content func(uint64) [
 // TestGroupReads: a scan in long commands decodes each group about once, wherever the commands begin; a
 // read of one block is one read of the device and one group.
 func TestGroupReads(t *testing.T) {
+	oneClient(t)
 	const blocks = 1024
 	r, s := groupRig(t, blocks, 48<<20)
 	list := entriesOf(t, s, blocks)
@@ -211,6 +212,7 @@ func TestGroupReads(t *testing.T) {
 // TestGroupReadsAhead: a reader that goes through cold data in single blocks causes one decode per part of a group, not
 // one per block.
 func TestGroupReadsAhead(t *testing.T) {
+	oneClient(t)
 	const blocks = 2048
 	r, s := groupRig(t, blocks, 48<<20)
 	groups := int64(groupsOf(entriesOf(t, s, blocks)))

@@ -23,6 +23,7 @@ func (r *rig) lose(name string) {
 // missing, opens without it when told so, repairs what is read, and forgets the device
 // when the last block is repaired.
 func TestLostCapacity(t *testing.T) {
+	oneClient(t)
 	t.Parallel()
 	ctx := context.Background()
 	r := newTiers(t, 32<<20, 32<<20)

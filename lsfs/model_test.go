@@ -227,6 +227,7 @@ func TestModel(t *testing.T) {
 // TestHugeUnmapIsCut unmaps more than one slice while few pages may be dirty, so
 // that checkpoints are cut inside of the operation, and cuts the power there.
 func TestHugeUnmapIsCut(t *testing.T) {
+	oneClient(t)
 	t.Parallel()
 	r := newRig(t, 3, 32<<20)
 	r.cfg.IndexBytes = 1 << 20

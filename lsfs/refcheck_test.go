@@ -140,6 +140,7 @@ func (c *countedWindows) watchRefs(r *refPass) {
 // TestRefWindows: a pool with many times the identities of the smallest window takes no more than windowsMax of them.
 // Wrong counts are found in each window, also where a block has hundreds of references.
 func TestRefWindows(t *testing.T) {
+	oneClient(t)
 	const blocks, copies = 4 * windowsMax * format.EntriesPerPage, 300
 	r := newRig(t, 1, 48<<20)
 	r.cfg.ScrubInterval = -1

@@ -268,10 +268,11 @@ func (r *salvageRig) mustHold(t testing.TB, s *Store) {
 // refill sends the blocks of the lost device and little more. When the hold ends, what no volume has again is free
 // space.
 func TestSalvage(t *testing.T) {
+	oneClient(t)
 	t.Parallel()
 	ctx := context.Background()
 	for seed, clean := range []bool{true, false, true, false} {
-		if brief() && seed > 1 || lab.Race && seed != 1 {
+		if brief() && seed > 1 {
 			continue
 		}
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -71,6 +71,7 @@ func TestLostBlocksLeaveTheDisk(t *testing.T) {
 
 // TestCleanerLeavesTheDisk: a segment with garbage cannot be read. The cleaner tries it again, but not all the time.
 func TestCleanerLeavesTheDisk(t *testing.T) {
+	oneClient(t)
 	synctest.Test(t, func(t *testing.T) {
 		const blocks = 600
 		r := newRig(t, 1, 16<<20)

@@ -147,6 +147,7 @@ func TestFullPool(t *testing.T) {
 // however long it is; one of a few blocks in a huge range stamps where they were. While a resync
 // fills the copy, an unmap of holes stamps them: the owner may have blocks there.
 func TestUnmapOfHolesMakesNothing(t *testing.T) {
+	oneClient(t)
 	r := newRig(t, 1, 12<<20)
 	s := r.start()
 	v := mustCreate(t, s, 1, 1<<30)

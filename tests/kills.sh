@@ -9,7 +9,7 @@ shift
 go test -c -tags e2e -o bin/kills.test ./tests/e2e
 cd tests/e2e
 # A session of its own: the terminal's Ctrl-C is not for the load generator and the nodes.
-setsid ../../bin/kills.test -test.v -test.timeout 0 -test.run '^TestKills$' -kills "$count" "$@" &
+setsid ../../bin/kills.test -test.v -test.timeout 0 -test.run '^TestKills$' -kills "$count" -rate 0 "$@" &
 pid=$!
 trap 'kill -TERM $pid' INT TERM
 code=0

@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	"github.com/twinsan/twinsan/replication"
-	"github.com/twinsan/twinsan/tests/lab"
 )
 
 func TestTokensInTheState(t *testing.T) {
@@ -61,11 +60,7 @@ func FuzzTokensInTheState(f *testing.F) {
 // For all sequences of tokens: no two share a block of the annex, each range has the same offset
 // within the pages of the map as its source, and all limits hold.
 func TestReserveToken(t *testing.T) {
-	seeds := uint64(20)
-	if lab.Race {
-		seeds = 4
-	}
-	for seed := range seeds {
+	for seed := range uint64(20) {
 		rnd := rand.New(rand.NewPCG(seed, 1))
 		st := &luState{}
 		for id := range uint64(400) {

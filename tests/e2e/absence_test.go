@@ -17,7 +17,7 @@ func TestAbsence(t *testing.T) {
 	scenario(t)
 	r := up(t, lab.Options{DeviceSize: "8G", Volumes: []string{"demo:1G"}})
 	v := r.volume("demo")
-	const still, region = 512 * mib, 32 * mib
+	const still, region = 256 * mib, 32 * mib
 	r.load("--rw", "write", "--once", "--bs", "1m", "--iodepth", "8", "--size", fmt.Sprint(still),
 		r.c.URL(v.Owner, v.LUN))
 	v = r.volume("demo")

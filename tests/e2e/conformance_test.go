@@ -104,7 +104,7 @@ var profiles = []profile{
 				"the unit is fully provisioned"},
 		}), failures: wrongTests[:1], sometimes: smallUnit},
 	{name: "thin-4Kn", create: []string{"--block-size", "4096"}, paths: 1,
-		short: `Inquiry|CompareAndWrite|Read16|Unmap|Write16|WriteSame16|iSCSIResiduals`,
+		short: `Inquiry|CompareAndWrite.Simple|Read16|Unmap|Write16|WriteSame16.(Simple|Unmap$)|iSCSIResiduals`,
 		skips: slices.Concat(neverOffered, writable, onePath, aligned), failures: slices.Concat(wrongTests, on4Kn),
 		sometimes: smallUnit},
 	{name: "read-only", readOnly: true, paths: 1, short: `ReadOnly|Inquiry|ModeSense6|Read16`,

@@ -24,16 +24,7 @@ func TestDeviceFull(t *testing.T) {
 		r.c.URL("a", v.LUN))
 	load := r.verify(r.both(v.LUN), 0, 64*mib, "--dedupe", "0", "--compress", "0")
 
-	filler, err := lab.RunLoad(r.ctx, r.iscsiload, "--rw", "write", "--once", "--bs", "256k", "--iodepth", "4",
-		r.c.URL(ballast.Owner, ballast.LUN))
-	switch {
-	case err == nil:
-		t.Fatalf("4 GiB of incompressible data went into a pool of 1 GiB")
-	case filler == nil:
-		t.Fatal(err)
-	case filler.Errors.SCSI == 0:
-		t.Fatalf("the writer failed, but not by a SCSI error: %v", err)
-	}
+	filler := r.overfill(ballast)
 	t.Logf("full after %d MiB: %s", filler.IOs/4, filler.Errors.Last)
 	if said := strings.ToUpper(filler.Errors.Last); !strings.Contains(said, "DATA_PROTECTION") &&
 		!strings.Contains(said, "0X2707") &&
@@ -87,4 +78,20 @@ func (r *rig) elapseUntilRewritten(load *verified, n int64) int64 {
 		load.progress(200, 30*time.Second)
 	}
 	return load.acked() - start
+}
+
+// overfill writes more to a volume than a pool of 1 GiB takes. Writes must be refused.
+func (r *rig) overfill(v *lab.Volume) *lab.Result {
+	r.Helper()
+	filler, err := lab.RunLoad(r.ctx, r.iscsiload, "--rw", "write", "--once", "--bs", "256k", "--iodepth", "4",
+		"--size", fmt.Sprint(gib+64*mib), r.c.URL(v.Owner, v.LUN))
+	switch {
+	case err == nil:
+		r.Fatal("more than 1 GiB of incompressible data went into a pool of 1 GiB")
+	case filler == nil:
+		r.Fatal(err)
+	case filler.Errors.SCSI == 0:
+		r.Fatalf("the writer failed, but not by a SCSI error: %v", err)
+	}
+	return filler
 }

@@ -27,6 +27,7 @@ var (
 	copyMiB     = flag.Int64("copy-mib", 64, "size of the unit that is cloned")
 	stormMiB    = flag.Int64("storm-mib", 64, "size of the image of which a hundred clones are read at once")
 	locks       = flag.Int("locks", 3000, "COMPARE AND WRITE commands that have to win")
+	rate        = flag.Int("rate", 800, "commands a second of a host while a test waits for something else (0: no limit)")
 	absence     = flag.Duration("absence", 5*time.Second, "how long a node is away before it has to catch up")
 	fsType      = flag.String("fs", "ext4", "file system of the members whose power is cut: ext4 or xfs")
 	seedFlag    = flag.Uint64("seed", 0, "seed of what is random (0: from the clock)")
@@ -87,8 +88,8 @@ func scenario(t *testing.T) {
 		case t.Failed():
 			tally.failed++
 			t.Logf("repeat: make bin/twinsan && go test -tags e2e -count 1 -timeout 1h -v ./tests/e2e -run '^%s$' "+
-				"-seed %d -rounds %d -image-mib %d -absence %s -changes %d -conformance '%s'",
-				t.Name(), *seedFlag, *rounds, *imageMiB, *absence, *changeCount, *conformWith)
+				"-seed %d -rounds %d -image-mib %d -rate %d -absence %s -changes %d -conformance '%s'",
+				t.Name(), *seedFlag, *rounds, *imageMiB, *rate, *absence, *changeCount, *conformWith)
 		case t.Skipped():
 			tally.skipped++
 		default:

@@ -50,16 +50,12 @@ func TestThresholds(t *testing.T) {
 	for _, h := range hosts {
 		h.good("READ CAPACITY", initiator.ReadCapacity16(32), nil, 32)
 	}
-	_, err := lab.RunLoad(r.ctx, r.iscsiload, "--rw", "write", "--once", "--bs", "256k", "--iodepth", "4",
-		r.c.URL(ballast.Owner, ballast.LUN))
-	if err == nil {
-		t.Fatal("4 GiB of incompressible data went into a pool of 1 GiB")
-	}
+	r.overfill(ballast)
 	const space, capacity = 0x3807, 0x2a09
 	for _, h := range hosts {
 		t.Logf("%s: unit attentions %04x", h.name, h.attentions(space))
 	}
-	_, err = r.c.CLI(r.ctx, "volume", "resize", "demo", "128M")
+	_, err := r.c.CLI(r.ctx, "volume", "resize", "demo", "128M")
 	r.must(err, "resize")
 	for _, h := range hosts {
 		if seen := h.attentions(capacity); slices.Contains(seen, space) {

@@ -189,8 +189,7 @@ func (r *rig) verify(urls []string, offset, size int64, more ...string) *verifie
 	v.args = []string{"--offset", fmt.Sprint(offset), "--size", fmt.Sprint(size), "--seed",
 		fmt.Sprint(r.rand.Uint64() >> 1), "--verify-file", v.table}
 	args := append([]string{"--rw", "randrw", "--rwmix", "40", "--iodepth", "16", "--verify", "--ramp", "0",
-		"--runtime", "3600",
-		"--dedupe", "20", "--compress", "30"}, v.args...)
+		"--runtime", "3600", "--rate", fmt.Sprint(*rate), "--dedupe", "20", "--compress", "30"}, v.args...)
 	v.Load, err = lab.Start(r.ctx, r.iscsiload, append(append(args, more...), urls...)...)
 	r.must(err, "load")
 	r.Cleanup(v.Kill)
@@ -211,7 +210,8 @@ func (v *verified) acked() int64 {
 	return total
 }
 
-// progress waits until n more writes were acknowledged.
+// progress waits until n more writes were acknowledged. Meanwhile and for a second afterwards the load has no limit,
+// so a fault that follows meets full queues.
 func (v *verified) progress(n int64, limit time.Duration) {
 	v.r.Helper()
 	first := v.acked()
@@ -222,7 +222,11 @@ func (v *verified) progress(n int64, limit time.Duration) {
 			v.r.Fatalf("the load generator ended: %v", err)
 		default:
 		}
-		if now := v.acked(); now < first+n {
+		now := v.acked()
+		if now > 0 {
+			v.r.must(v.Hurry(), "hurry the load")
+		}
+		if now < first+n {
 			return fmt.Errorf("%d of %d writes were acknowledged\n  %s", now-first, n, v.Command)
 		}
 		return nil

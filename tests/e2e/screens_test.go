@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"context"
+	"fmt"
 	"math"
 	"os"
 	"path/filepath"
@@ -38,11 +39,16 @@ func TestScreens(t *testing.T) {
 	r.cli("volume", "create", "data", "2T", "--host", "hv1")
 	r.cli("volume", "create", "mail", "500G", "--host", "hv2")
 	lun := r.volume("data").LUN
-	r.load("--initiator", initiator, "--rw", "write", "--once", "--bs", "1m", "--iodepth", "4", "--size", "1g",
+	size, schemes := "64m", []string{"light"}
+	if *shots != "" {
+		size, schemes = "1g", append(schemes, "dark")
+	}
+	r.load("--initiator", initiator, "--rw", "write", "--once", "--bs", "1m", "--iodepth", "4", "--size", size,
 		"--compress", "40", "--dedupe", "30", r.c.URL("a", lun))
 	r.yesterday("data")
-	busy, err := lab.Start(r.ctx, r.iscsiload, "--initiator", initiator, "--rw", "randrw", "--rwmix", "70", "--size", "1g",
-		"--compress", "40", "--dedupe", "30", "--ramp", "0", "--runtime", "3600", r.c.URL("a", lun), r.c.URL("b", lun))
+	busy, err := lab.Start(r.ctx, r.iscsiload, "--initiator", initiator, "--rw", "randrw", "--rwmix", "70", "--size", size,
+		"--compress", "40", "--dedupe", "30", "--ramp", "0", "--runtime", "3600", "--rate", fmt.Sprint(*rate),
+		r.c.URL("a", lun), r.c.URL("b", lun))
 	r.must(err, "load")
 	r.Cleanup(busy.Kill)
 	r.cli("snapshot", "create", "monday", "--volume", "data")
@@ -53,7 +59,7 @@ func TestScreens(t *testing.T) {
 		name          string
 		width, height int64
 	}{{"desk", 1400, 900}, {"phone", 390, 844}} {
-		for _, scheme := range []string{"light", "dark"} {
+		for _, scheme := range schemes {
 			s.do(scheme, chromedp.EmulateViewport(window.width, window.height), prefers(scheme))
 			for _, page := range pages {
 				s.open(page.path)

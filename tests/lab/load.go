@@ -146,8 +146,13 @@ func Start(ctx context.Context, iscsiload string, args ...string) (*Load, error)
 func (l *Load) Ended() <-chan struct{} { return l.ended }
 
 // Stop lets the generator finish its running commands, verify and report.
-func (l *Load) Stop() error {
-	err := l.cmd.Process.Signal(syscall.SIGINT)
+func (l *Load) Stop() error { return l.signal(syscall.SIGINT) }
+
+// Hurry lifts the limit of --rate for a second. The generator must have begun its I/O.
+func (l *Load) Hurry() error { return l.signal(syscall.SIGUSR1) }
+
+func (l *Load) signal(s syscall.Signal) error {
+	err := l.cmd.Process.Signal(s)
 	if errors.Is(err, os.ErrProcessDone) {
 		return nil
 	}
