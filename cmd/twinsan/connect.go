@@ -151,6 +151,8 @@ func connectCommands(c *connectPage) []string {
 	return linuxCommands(c) // proxmox, too
 }
 
+const windowsLastLUN = 254
+
 func windowsCommands(c *connectPage) (out []string) {
 	add := func(format string, args ...any) { out = append(out, fmt.Sprintf(format, args...)) }
 	split := func(portal string) (string, string) {
@@ -198,6 +200,10 @@ func windowsCommands(c *connectPage) (out []string) {
 			"-IsMultipathEnabled $true -IsPersistent $true%s", c.Target, host, port, chap)
 	}
 	add("Get-Disk | Where-Object BusType -eq iSCSI")
+	if c.LUN > windowsLastLUN {
+		add("# Windows does not see LUNs above %d; delete another volume, then create or clone this one anew",
+			windowsLastLUN)
+	}
 	return out
 }
 
@@ -234,6 +240,15 @@ func esxiCommands(c *connectPage) (out []string) {
 	return out
 }
 
+// urlLUN returns the number by which libiscsi reaches a unit. It sends that as the first two bytes of the address,
+// which from 256 on is one of flat space addressing (SAM-5).
+func urlLUN(lun uint32) uint32 {
+	if lun < 256 {
+		return lun
+	}
+	return 0x4000 | lun
+}
+
 // qemuLines returns the URLs of the volume for QEMU and libiscsi, one for each path. A URL does not name the initiator,
 // so the options that name it follow as comments.
 func qemuLines(c *connectPage) []string {
@@ -246,15 +261,16 @@ func qemuLines(c *connectPage) []string {
 		}
 	}
 	var out []string
+	lun := urlLUN(c.LUN)
 	for _, portal := range c.Portals {
-		out = append(out, fmt.Sprintf("iscsi://%s%s/%s/%d", user, portal, c.Target, c.LUN))
+		out = append(out, fmt.Sprintf("iscsi://%s%s/%s/%d", user, portal, c.Target, lun))
 	}
 	if len(c.initiators) == 0 || len(c.Portals) == 0 {
 		return out
 	}
 	initiator := c.initiators[0]
 	image := fmt.Sprintf("driver=iscsi,transport=tcp,portal=%s,target=%s,lun=%d,initiator-name=%s%s", c.Portals[0],
-		c.Target, c.LUN, initiator, auth)
+		c.Target, lun, initiator, auth)
 	return append(out,
 		"# a virtual machine: qemu-system-x86_64 -iscsi "+quote.Shell("initiator-name="+initiator)+" -drive "+
 			"format=raw,file=URL",

@@ -37,6 +37,22 @@ func TestConnectLinux(t *testing.T) {
 	}
 }
 
+// The 257th volume has an address that is not its number, and Windows does not see it.
+func TestConnectHighLUN(t *testing.T) {
+	c := newCLI(t)
+	for _, test := range []struct {
+		lun      uint16
+		os, want string
+	}{{255, "qemu", ":lab/255\n"}, {256, "qemu", ":lab/16640\n"}, {300, "qemu", ",lun=16684,"},
+		{255, "windows", "Windows does not see"}} {
+		c.backend.State.Volumes[0].LUN = test.lun
+		out, errs, code := c.run(t.Context(), "connect", "csv1", "hv1", "--os", test.os)
+		if code != exitDone || !strings.Contains(out, test.want) {
+			t.Errorf("LUN %d, %s: exit %d, %s%s", test.lun, test.os, code, out, errs)
+		}
+	}
+}
+
 // Names that were stored before they were checked are one word for the shell, whatever they hold.
 func TestShellWord(t *testing.T) {
 	for _, word := range []string{"iqn.2026-01.x:y", "it's", `a "b" $(reboot) \n`, "a\nb\x1b[2J", "naïve", "\xff'"} {
