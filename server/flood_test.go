@@ -36,3 +36,23 @@ func TestFloodOfEvents(t *testing.T) {
 		}
 	})
 }
+
+// TestManyNotices: the resyncs of hundreds of volumes do not crowd a warning out.
+func TestManyNotices(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var last string
+		j := newJournal(slog.New(slog.DiscardHandler), func(_ context.Context, f fact) error {
+			time.Sleep(10 * time.Millisecond)
+			last = f.code
+			return nil
+		})
+		for range 2 * journalLength {
+			j.report(slog.LevelInfo, "resync-done", "a volume")
+		}
+		j.report(slog.LevelWarn, "device-slow", "the disk")
+		time.Sleep(time.Minute)
+		if j.close(); last != "device-slow" {
+			t.Errorf("the last event is %s", last)
+		}
+	})
+}

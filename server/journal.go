@@ -86,6 +86,9 @@ func (j *journal) record(level slog.Level, code, text string, numbers bool) {
 	case level >= slog.LevelWarn:
 		severity = cluster.Warning
 	}
+	if severity == cluster.Info && len(j.queue) >= journalLength/2 {
+		return // a node that returns makes some for each volume, and warnings must find room
+	}
 	select {
 	case j.queue <- fact{severity, code, text, numbers}:
 	default:
