@@ -328,9 +328,7 @@ func (c *Cluster) notify() {
 		if ready == nil && c.cfg.OnChange != nil {
 			if s := c.State(); s != told {
 				told = s
-				c.cfg.OnChange(s)
-				c.carried.Store(s.Index)
-				c.carriedChange.wake()
+				c.carryOut(s)
 			}
 		}
 		select {
@@ -342,6 +340,20 @@ func (c *Cluster) notify() {
 			return
 		}
 	}
+}
+
+// breatherMax bounds the pause after a call of OnChange.
+const breatherMax = 20 * time.Millisecond
+
+// carryOut passes a state to OnChange, and rests for some times as long as that took. OnChange looks at all volumes,
+// and the loss or return of a node brings some changes for each of them. Without the rest it would take a whole
+// processor meanwhile.
+func (c *Cluster) carryOut(s *State) {
+	began := time.Now()
+	c.cfg.OnChange(s)
+	c.carried.Store(s.Index)
+	c.carriedChange.wake()
+	time.Sleep(min(4*time.Since(began), breatherMax))
 }
 
 // Farewell has another node record why this node stops; its own part in raft may be over already. It asks each of the
