@@ -40,11 +40,3 @@ func (v *Volume) AnnexMapped() uint64 {
 	defer v.s.mu.RUnlock()
 	return v.annex
 }
-
-// counter returns the counter of mapped blocks that includes block i.
-func (v *Volume) counter(i uint64) *uint64 {
-	if uint64(AnnexStart) <= i {
-		return &v.annex
-	}
-	return &v.mapped
-}

@@ -177,7 +177,7 @@ func (s *state) applyVolume(r format.Record) error {
 			return fmt.Errorf("create volume %d: %w", id, ErrExists)
 		}
 		v := &Volume{id: id, tailEnd: r.Arg(1), meta: Meta{Replica: r.Replica()}}
-		s.link(v)
+		s.enlist(v)
 		v.size.Store(r.Arg(1))
 		v.resumeNumbers()
 		s.volumes[id] = v

@@ -36,7 +36,7 @@
 //
 // # The core
 //
-//	state.go                     the state that the log produces: maps, identities, segments, and their counters
+//	state.go totals.go           the state that the log produces: maps, identities, segments, and their counters
 //	bid.go identity.go pintable.go allot.go  identities of blocks: references and pins; giving out new ones
 //	apply.go scan.go             what a record does to the state, and the pages (package pages) that it needs
 //	unmap.go clone.go merge.go annex.go  the larger changes; blocks behind a volume's end

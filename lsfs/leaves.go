@@ -53,7 +53,7 @@ func (s *state) forgetLeaf(v *Volume, i uint64, leaf uint32) {
 		format.PutWord(s.pg.Touch(own), k, uint64(unknownBlock))
 	}
 	s.pg.SetCount(own, uint16(n))
-	*v.counter(i) += uint64(n)
+	v.addMapped(i, int64(n))
 	s.pg.PutLeaf(&v.mapTree, i, own)
 	s.leaveLeaf(v, i, leaf)
 	v.forgot()
@@ -92,12 +92,11 @@ func (s *state) setWord(v *Volume, i, w uint64) {
 		siblings = s.kinOf(leaf)
 	}
 	old := s.pg.SetWord(&v.mapTree, i, w)
-	mapped := v.counter(i)
-	if w != 0 {
-		*mapped++
-	}
-	if old != 0 {
-		*mapped -= min(*mapped, 1)
+	switch {
+	case old == 0 && w != 0:
+		v.addMapped(i, 1)
+	case old != 0 && w == 0:
+		v.addMapped(i, -1)
 	}
 	s.exchange(siblings, int(i)&(format.WordsPerPage-1), old, w)
 }
@@ -119,7 +118,7 @@ func (s *state) shareLeaf(v *Volume, i uint64, leaf uint32) bool {
 	s.pg.SetParents(leaf, parents+1)
 	s.refs.share()
 	s.pg.PutLeaf(&v.mapTree, i, leaf)
-	*v.counter(i) += uint64(s.pg.Count(leaf))
+	v.addMapped(i, int64(s.pg.Count(leaf)))
 	if old != 0 {
 		s.leaveLeaf(v, i, old)
 	}
@@ -137,8 +136,7 @@ func (s *state) dropLeaf(v *Volume, i uint64) {
 // leaveLeaf removes the parent through which block i of v led to a leaf. If it was the last one, the leaf is
 // resident, and is dropped together with the references of its words.
 func (s *state) leaveLeaf(v *Volume, i uint64, leaf uint32) {
-	mapped := v.counter(i)
-	*mapped -= min(*mapped, uint64(s.pg.Count(leaf)))
+	v.addMapped(i, -int64(s.pg.Count(leaf)))
 	if parents := s.pg.Parents(leaf); parents > 1 {
 		s.pg.SetParents(leaf, parents-1)
 		return

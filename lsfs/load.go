@@ -86,6 +86,7 @@ func (s *loader) forget() {
 	s.pg.Reset()
 	clear(s.volumes)
 	clear(s.snapshots)
+	s.reserved.totals = totals{}
 	s.identities, s.nextBID, s.newest = pages.Tree{}, 0, 0
 	s.stored.Store(0)
 	s.ckpt.rootAt = nil
@@ -218,12 +219,12 @@ func (s *loader) loadRoot(checkpoint uint64, extents []format.Extent) (*format.R
 	}
 	for i := range root.Volumes {
 		v := volumeOf(&root.Volumes[i])
-		s.link(v)
+		s.enlist(v)
 		s.volumes[v.id] = v
 	}
 	for i := range root.Snapshots {
 		n := snapshotOf(&root.Snapshots[i])
-		s.link(&n.content)
+		s.enlist(&n.content)
 		s.snapshots[n.content.id] = n
 	}
 	return root, nil

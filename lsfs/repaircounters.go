@@ -35,7 +35,7 @@ func (c core) recount() (corrected uint64) {
 				continue
 			}
 			c.mu.Lock()
-			v.mapped, v.annex = mapped, annex
+			v.setMapped(mapped, annex)
 			c.mu.Unlock()
 			c.ckpt.changed.Store(true)
 			corrected++

@@ -24,6 +24,8 @@ import (
 type reservations struct {
 	sizes atomic.Pointer[map[vol.ID]uint64] // in blocks; never changed in place
 	full  atomic.Int64                      // the most bytes that all of them can take
+
+	totals totals
 }
 
 // reservedBlock is the most bytes that a block can take, with its identity.
@@ -55,19 +57,26 @@ func (r *reservations) has(id vol.ID) bool {
 	return ok
 }
 
-// ReserveTakes returns how many more bytes the pool would keep if it reserved so many blocks for a volume.
-func (s *Store) ReserveTakes(id vol.ID, blocks uint64) int64 {
-	sizes := map[vol.ID]uint64{id: blocks}
+// ReserveTakes returns for each of some volumes how many more bytes the pool would keep if it reserved so many blocks
+// for that one.
+func (s *Store) ReserveTakes(wanted map[vol.ID]uint64) map[vol.ID]int64 {
+	var sizes map[vol.ID]uint64
 	if now := s.reserved.sizes.Load(); now != nil {
-		for other, n := range *now {
-			if other != id {
-				sizes[other] = n
-			}
-		}
+		sizes = *now
 	}
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return s.keptFor(sizes, 0) - s.keptLocked()
+	before, data := s.reserveOf(sizes), s.segs.Data()
+	takes := make(map[vol.ID]int64, len(wanted))
+	for id, blocks := range wanted {
+		after := before
+		if now, is := sizes[id]; is {
+			after.count(s.volumes[id], now, -1)
+		}
+		after.count(s.volumes[id], blocks, 1)
+		takes[id] = after.kept(data) - before.kept(data)
+	}
+	return takes
 }
 
 // kept returns how much of the usable size only reserved volumes may take, beyond what they have.
@@ -93,27 +102,43 @@ func (s *state) keptFor(sizes map[vol.ID]uint64, more uint64) int64 {
 	if len(sizes) == 0 {
 		return 0
 	}
-	full, mapped, others := uint64(0), uint64(0), more // blocks: of reserved volumes, mapped by them, mapped by others
-	for _, blocks := range sizes {
-		full += blocks
+	r := s.reserveOf(sizes)
+	r.others += int64(more)
+	return r.kept(s.segs.Data())
+}
+
+// reserve has the sums from which the room kept follows, in blocks.
+type reserve struct {
+	full           int64 // of reserved volumes
+	mapped, others int64 // by reserved volumes, by anything else
+	uncounted      bool  // a rollback has left blocks behind, which are not counted anywhere
+}
+
+// reserveOf sums up the pool as if the given volumes were reserved. The caller has Store.mu.
+func (s *state) reserveOf(sizes map[vol.ID]uint64) reserve {
+	r := reserve{others: s.reserved.totals.mapped, uncounted: s.reserved.totals.old > 0}
+	for id, blocks := range sizes {
+		r.count(s.volumes[id], blocks, 1)
 	}
-	for id, v := range s.volumes {
-		blocks, is := sizes[id]
-		others += v.annex
-		switch {
-		case len(v.old) > 0: // blocks that a rollback left behind are not counted anywhere
-			return int64(full) * reservedBlock
-		case is && !v.deleting:
-			mapped += min(v.mapped, blocks)
-		default:
-			others += v.mapped
-		}
+	return r
+}
+
+// count reserves so many blocks for a volume (sign is 1), or takes that back (-1). v is nil if the store does not have
+// the volume.
+func (r *reserve) count(v *Volume, blocks uint64, sign int64) {
+	r.full += sign * int64(blocks)
+	if v != nil && !v.deleting {
+		r.mapped += sign * int64(min(v.mapped, blocks))
+		r.others -= sign * int64(v.mapped)
 	}
-	for _, n := range s.snapshots {
-		others += n.content.mapped
+}
+
+// kept returns the bytes that are kept in a pool that stores so many.
+func (r *reserve) kept(stored int64) int64 {
+	if r.uncounted {
+		return r.full * reservedBlock
 	}
-	taken := max(0, min(s.segs.Data()-int64(others)*dedup.BlockSize, int64(mapped)*dedup.BlockSize))
-	return int64(full)*reservedBlock - taken
+	return r.full*reservedBlock - max(0, min(stored-r.others*dedup.BlockSize, r.mapped*dedup.BlockSize))
 }
 
 // besides returns the most room that a write of references takes in a volume without reservation. Such a reference may

@@ -138,8 +138,24 @@ func TestReserveTakes(t *testing.T) {
 		want   int64
 	}{{1, blocks, 0}, {1, blocks + 10, 10 * reservedBlock}, {3, 50, 50 * reservedBlock},
 		{2, 100, 100*reservedBlock - 100*dedup.BlockSize}} {
-		if got := s.ReserveTakes(test.id, test.blocks); got != test.want {
+		if got := s.ReserveTakes(map[vol.ID]uint64{test.id: test.blocks, 9: 1})[test.id]; got != test.want {
 			t.Errorf("%d blocks of volume %d take %d bytes, want %d", test.blocks, test.id, got, test.want)
 		}
 	}
+}
+
+// Blocks that a rollback has left behind may be anybody's. Until they are freed the pool keeps all that is reserved.
+func TestReservedAfterRollback(t *testing.T) {
+	_, s, c, blocks := reservedRig(t)
+	defer func() { mustClose(t, s) }()
+	one := vol.Seq(0)
+	admitted(t, c, 1, &one, 0, 100, 2)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	before := s.keptLocked()
+	s.volumes[1].setOld([]lead{{}})
+	if got, all := s.keptLocked(), int64(blocks)*reservedBlock; before >= all || got != all {
+		t.Errorf("%d bytes are kept before and %d after it, of %d", before, got, all)
+	}
+	s.volumes[1].setOld(nil)
 }

@@ -71,13 +71,14 @@ func (s *state) scanSharing(r format.Record) {
 func (s *state) beginSnapshot(id, of vol.ID, blocks uint64, base *Volume) *Snapshot {
 	n := &Snapshot{of: of, content: Volume{id: id, bare: true, tailEnd: blocks}}
 	c := &n.content
-	s.link(c)
+	s.enlist(c)
 	c.size.Store(blocks)
 	if base != nil {
 		s.refs.share()
 		c.mapTree = s.pg.ShareMain(base.mapTree, uint64(AnnexStart))
 		c.versions = s.pg.ShareMain(base.versions, annexChunk)
-		c.mapped, c.floor = base.mapped, base.floor
+		c.setMapped(base.mapped, 0)
+		c.floor = base.floor
 		c.tailEnd = max(blocks, base.size.Load(), base.tailEnd)
 	}
 	s.snapshots[id] = n
@@ -93,14 +94,15 @@ func (s *state) applyRollback(r format.Record) error {
 	}
 	s.refs.share()
 	if t := s.pg.DetachMain(&v.mapTree, uint64(AnnexStart)); t.Top != 0 {
-		v.old = append(v.old, lead{tree: t})
+		v.setOld(append(v.old, lead{tree: t}))
 	}
 	if t := s.pg.DetachMain(&v.versions, annexChunk); t.Top != 0 {
-		v.old = append(v.old, lead{tree: t, versions: true})
+		v.setOld(append(v.old, lead{tree: t, versions: true}))
 	}
 	from := &n.content
 	s.pg.AttachMain(&v.mapTree, from.mapTree)
-	v.mapped, v.tailEnd = from.mapped, from.tailEnd
+	v.setMapped(from.mapped, v.annex)
+	v.tailEnd = from.tailEnd
 	v.size.Store(from.size.Load())
 	v.floor = vol.Seq(h.Seq)
 	v.meta.Durable = vol.OpID{Epoch: vol.Epoch(h.Epoch), Seq: vol.Seq(h.Seq)}
@@ -120,7 +122,7 @@ func (s *state) applyFrom(r format.Record) error {
 	from := &n.content
 	v := &Volume{id: id, mapped: from.mapped, tailEnd: max(r.Arg(1), from.tailEnd), floor: 1,
 		meta: Meta{Replica: r.Replica(), Durable: vol.OpID{Epoch: 0, Seq: 1}}}
-	s.link(v)
+	s.enlist(v)
 	v.size.Store(r.Arg(1))
 	s.refs.share()
 	s.pg.AttachMain(&v.mapTree, from.mapTree)

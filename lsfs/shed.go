@@ -45,6 +45,9 @@ func (s *state) applyGone(r format.Record) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if v := s.holderOf(id); v != nil {
+		s.reserved.totals.count(v, -1)
+	}
 	delete(s.volumes, id)
 	delete(s.snapshots, id)
 	return nil
@@ -100,7 +103,7 @@ func (s *state) shedStep(v *Volume, budget *uint64) bool {
 		}
 	}
 	if n > 0 && t.Top == 0 {
-		v.old = v.old[:n-1]
+		v.setOld(v.old[:n-1])
 	}
 	return true
 }
@@ -109,12 +112,11 @@ func (s *state) shedStep(v *Volume, budget *uint64) bool {
 // counted one by one: they go with the last page.
 func (v *Volume) uncount(n uint64) {
 	if v.mapTree.Top == 0 {
-		v.mapped, v.annex = 0, 0
+		v.setMapped(0, 0)
 		return
 	}
 	annex := min(v.annex, n) // the annex is behind the rest, so it goes first
-	v.annex -= annex
-	v.mapped -= min(v.mapped, n-annex)
+	v.setMapped(v.mapped-min(v.mapped, n-annex), v.annex-annex)
 }
 
 // shedTree removes the last leaf of a tree that nothing else leads to, or the last words that lead to shared pages. It

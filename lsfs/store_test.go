@@ -195,8 +195,21 @@ func mustCheck(tb testing.TB, s *Store) {
 	}
 }
 
+// mustClose also compares the totals with what they sum up.
 func mustClose(tb testing.TB, s *Store) {
 	tb.Helper()
+	var want totals
+	s.mu.RLock()
+	for _, v := range s.volumes {
+		want.count(v, 1)
+	}
+	for _, n := range s.snapshots {
+		want.count(&n.content, 1)
+	}
+	if got := s.reserved.totals; got != want {
+		tb.Errorf("the totals are %+v, want %+v", got, want)
+	}
+	s.mu.RUnlock()
 	if err := s.Close(); err != nil {
 		tb.Fatal(err)
 	}

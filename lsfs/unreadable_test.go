@@ -691,7 +691,7 @@ func TestUnreadableChanged(t *testing.T) {
 			t.Errorf("%+v", s.Scrub())
 		}
 		for _, v := range s.volumes {
-			v.mapped, v.annex = 0, 0
+			v.setMapped(0, 0)
 		}
 		(core{s}).recount()
 		w.mustMatch(t, s)

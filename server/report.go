@@ -6,11 +6,11 @@ import (
 
 	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/lsfs/disks"
-
 	"github.com/twinsan/twinsan/replication"
 	"github.com/twinsan/twinsan/server/cluster"
 	"github.com/twinsan/twinsan/server/scsi"
 	"github.com/twinsan/twinsan/server/status"
+	"github.com/twinsan/twinsan/vol"
 )
 
 func reduction(s *lsfs.Stats, m lsfs.MergeStatus) status.Reduction {
@@ -74,7 +74,7 @@ func (n *Node) Report(context.Context) (*status.Report, error) {
 	for i := range all {
 		units[all[i].VolumeUUID] = &all[i]
 	}
-	loads := n.load.Look(all, fill(&room), time.Now())
+	loads, reserving := n.load.Look(all, fill(&room), time.Now()), n.store.ReserveTakes(unreserved(state))
 	for _, v := range state.Volumes {
 		if volume := parts.replication.Volume(v.ID); volume != nil && !v.Record.Deleted {
 			x := n.volumeReport(state, v, volume.Status())
@@ -87,9 +87,7 @@ func (n *Node) Report(context.Context) (*status.Report, error) {
 			held := parts.scsi.Reservations(v.LUN)
 			x.Reservations = status.ReservationsOf(state, &held)
 			x.Room = n.space(v.ID).Free
-			if !v.Reserved {
-				x.Reserving = bytesOf(n.store.ReserveTakes(v.ID, v.Record.SizeBytes/4096))
-			}
+			x.Reserving = bytesOf(reserving[v.ID])
 			r.Volumes = append(r.Volumes, x)
 		}
 	}
@@ -99,6 +97,17 @@ func (n *Node) Report(context.Context) (*status.Report, error) {
 		}
 	}
 	return r, nil
+}
+
+// unreserved returns the blocks of each volume that is not reserved.
+func unreserved(s *cluster.State) map[vol.ID]uint64 {
+	blocks := make(map[vol.ID]uint64, len(s.Volumes))
+	for _, v := range s.Volumes {
+		if !v.Reserved {
+			blocks[v.ID] = v.Record.SizeBytes / 4096
+		}
+	}
+	return blocks
 }
 
 // cuts lists the nodes that take no new connection from this one.

@@ -1,0 +1,43 @@
+package lsfs
+
+// totals are sums over all volumes and snapshots. A write may need them (reserve.go), and there may be tens of
+// thousands of snapshots, so they follow each change. Store.mu guards them.
+type totals struct {
+	mapped int64 // blocks, with those of annexes
+	old    int   // trees that rollbacks have left behind
+}
+
+// count adds a volume or snapshot (sign is 1), or takes it away (-1).
+func (t *totals) count(v *Volume, sign int) {
+	t.mapped += int64(sign) * int64(v.mapped+v.annex)
+	t.old += sign * len(v.old)
+}
+
+// enlist connects a new volume or snapshot to the store.
+func (s *state) enlist(v *Volume) {
+	s.link(v)
+	s.reserved.totals.count(v, 1)
+}
+
+// setMapped sets the numbers of mapped blocks of a volume or snapshot.
+func (v *Volume) setMapped(mapped, annex uint64) {
+	v.s.reserved.totals.mapped += int64(mapped+annex) - int64(v.mapped+v.annex)
+	v.mapped, v.annex = mapped, annex
+}
+
+// addMapped adds n, which may be negative, to the number of mapped blocks that includes block i.
+func (v *Volume) addMapped(i uint64, n int64) {
+	counter := &v.mapped
+	if uint64(AnnexStart) <= i {
+		counter = &v.annex
+	}
+	n = max(n, -int64(*counter))
+	*counter += uint64(n)
+	v.s.reserved.totals.mapped += n
+}
+
+// setOld sets the trees of a volume that rollbacks have left behind.
+func (v *Volume) setOld(old []lead) {
+	v.s.reserved.totals.old += len(old) - len(v.old)
+	v.old = old
+}
