@@ -139,11 +139,11 @@ func (s *resync) takeOff() error {
 func (s *resync) places(now Instant) int32 {
 	switch t := &s.v.node.throttle; {
 	case !t.working(now):
-		return quietChunks
+		return s.v.node.resyncs.share(quietChunks)
 	case s.schedule.kept(now, s.done.Load(), s.total.Load()) && t.felt(now):
 		return gentleChunks
 	}
-	return parallelChunks
+	return s.v.node.resyncs.share(parallelChunks)
 }
 
 // begins records the chunks that have to be compared. away is nil if there is no list of what the replica missed.

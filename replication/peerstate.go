@@ -79,7 +79,7 @@ func (p *peer) greets(now Instant, i Incarnation) {
 
 // missing estimates how much a replica on this node has to catch up with: the operations since it was
 // last seen, or all blocks. next is the owner's next number.
-func (p *peer) missing(id vol.ID, next vol.Seq, all uint64) uint64 {
+func (p *peer) missing(r *Record, next vol.Seq, all uint64) uint64 {
 	if p == nil {
 		return all
 	}
@@ -87,16 +87,19 @@ func (p *peer) missing(id vol.ID, next vol.Seq, all uint64) uint64 {
 	if at == nil {
 		return all
 	}
-	pos, here := (*at)[id]
-	from := pos.Durable.Seq
+	pos := (*at)[r.Volume]
+	from, last := pos.Durable.Seq, next-1
 	if pos.Inconsistent {
 		from = pos.SyncFrom.Seq
 	}
-	if !here || next <= from+1 {
+	if from == 0 && r.Epoch > firstReign { // a clone has many blocks and few operations
 		return all
 	}
-	return min(uint64(next-1-from), all)
+	return min(uint64(max(from, last)-min(from, last)), all) // an old owner may have more than we have
 }
+
+// firstReign is the epoch in which a new volume is served first, and gets its other copies.
+const firstReign = 2
 
 // pace returns what the peer's beacons and answers have reported since the last call.
 func (p *peer) pace(id NodeID) pace.Peer {

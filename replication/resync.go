@@ -33,7 +33,7 @@ func (v *Volume) startResyncs() {
 		}
 		s := newResync(v, r.Node, l, v.g.Record().Epoch)
 		s.started, s.turn, s.term = time.Now(), turn{copies: len(v.g.Record().InSync),
-			work: (*v.node.peers.Load())[r.Node].missing(v.id, v.next, v.size.Load()/blockSize)}, v.term
+			work: (*v.node.peers.Load())[r.Node].missing(v.g.Record(), v.next, v.size.Load()/blockSize)}, v.term
 		s.ctx, s.cancel = context.WithCancel(v.node.ctx)
 		v.owner.syncing[r.Node] = &s.resyncState
 		v.node.resyncs.add(&s.turn)

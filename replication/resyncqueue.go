@@ -11,6 +11,13 @@ import (
 // each one longer, and a volume is safe again when its own has ended.
 const resyncsAtOnce = 2
 
+// A short resync has little to copy. Its time goes into a dozen commits and round trips, one after the other, which
+// many resyncs can share. So more of them run at once, also beside long ones.
+const (
+	shortWork   = 4096
+	shortAtOnce = 16
+)
+
 // resyncQueue decides which resyncs run: first the one of the volume with the fewest good copies, then
 // the one with the least to do, so that most volumes are safe soonest.
 type resyncQueue struct {
@@ -27,6 +34,16 @@ type turn struct {
 	work   uint64        // estimated work: missing operations, or blocks
 	start  chan struct{} // closed when it may run; nil: it is not in the queue
 	runs   bool          // between enter and leave
+}
+
+// mayJoin returns true if t may begin while so many resyncs run.
+func (t *turn) mayJoin(running int32) bool {
+	return running < resyncsAtOnce || running < shortAtOnce && t.work <= shortWork
+}
+
+// before returns true if t is more urgent than o.
+func (t *turn) before(o *turn) bool {
+	return t.copies < o.copies || t.copies == o.copies && t.work < o.work
 }
 
 // leave ends the turn, if it has not ended yet.
@@ -85,16 +102,25 @@ func (q *resyncQueue) leave() {
 func (q *resyncQueue) dispatch() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for len(q.waiting) > 0 && q.active.Load() < resyncsAtOnce {
-		best := 0
+	for {
+		best, running := -1, q.active.Load()
 		for i, t := range q.waiting {
-			if b := q.waiting[best]; t.copies < b.copies || t.copies == b.copies && t.work < b.work {
+			if t.mayJoin(running) && (best < 0 || t.before(q.waiting[best])) {
 				best = i
 			}
+		}
+		if best < 0 {
+			return
 		}
 		t := q.waiting[best]
 		q.waiting = slices.Delete(q.waiting, best, best+1)
 		q.active.Add(1)
 		close(t.start)
 	}
+}
+
+// share returns how many of its chunks a resync may have under way. All resyncs together have no more than
+// resyncsAtOnce would, or else one each (BOUNDED).
+func (q *resyncQueue) share(chunks int32) int32 {
+	return max(1, chunks*resyncsAtOnce/max(q.active.Load(), resyncsAtOnce))
 }

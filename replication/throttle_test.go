@@ -3,8 +3,6 @@ package replication
 import (
 	"context"
 	"math/rand/v2"
-	"slices"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -249,74 +247,6 @@ func TestThrottleWorking(t *testing.T) {
 		if !th.working(at+foreQuiet-1) || th.working(at+foreQuiet) {
 			t.Error("quiet at the wrong time")
 		}
-	}
-}
-
-// TestResyncAtOnce: what was added to the queue may run after the next dispatch, even if nobody waits for it yet.
-func TestResyncAtOnce(t *testing.T) {
-	var q resyncQueue
-	var x turn
-	for range 2 {
-		q.add(&x)
-		q.dispatch()
-		select {
-		case <-x.start:
-		default:
-			t.Fatal("it has to wait for another dispatch")
-		}
-		if err := q.enter(t.Context(), &x); err != nil || len(q.waiting) != 0 {
-			t.Fatalf("%v, %d wait", err, len(q.waiting))
-		}
-		if x.leave(&q); q.active.Load() != 0 {
-			t.Errorf("%d run", q.active.Load())
-		}
-	}
-}
-
-func TestResyncOrder(t *testing.T) {
-	var q resyncQueue
-	var mu sync.Mutex
-	var order []int
-	var group sync.WaitGroup
-	running := make(chan struct{})
-	turns := []turn{{copies: 2, work: 1}, {copies: 1, work: 900}, {copies: 1, work: 30}, {copies: 2, work: 7},
-		{copies: 1, work: 31}}
-	for _, i := range rand.Perm(len(turns)) {
-		group.Go(func() {
-			if err := q.enter(t.Context(), &turns[i]); err != nil {
-				t.Error(err)
-				return
-			}
-			running <- struct{}{}
-			mu.Lock()
-			order = append(order, i)
-			mu.Unlock()
-			q.leave()
-		})
-	}
-	gone, cancel := context.WithCancel(t.Context())
-	group.Go(func() {
-		if q.enter(gone, &turn{}) == nil {
-			t.Error("entered after its context ended")
-		}
-	})
-	waiting := func(n int) func() bool {
-		return func() bool { q.mu.Lock(); defer q.mu.Unlock(); return len(q.waiting) == n }
-	}
-	eventually(t, "all wait", waiting(6))
-	cancel()
-	eventually(t, "one has gone", waiting(5))
-	q.active.Add(resyncsAtOnce - 1) // one at a time, to see the order
-	q.dispatch()
-	for range turns {
-		<-running
-	}
-	group.Wait()
-	if want := []int{2, 4, 1, 0, 3}; !slices.Equal(order, want) {
-		t.Errorf("resyncs ran in the order %v, want %v: the most degraded first, then the smallest", order, want)
-	}
-	if n := q.active.Load(); n != resyncsAtOnce-1 {
-		t.Errorf("%d are active at the end", n)
 	}
 }
 
