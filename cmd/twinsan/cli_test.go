@@ -576,3 +576,12 @@ func fakeServe(mode string) int {
 		}
 	}
 }
+
+// Resyncs that wait know nothing of their size, and there may be hundreds.
+func TestStatusOfWaitingResync(t *testing.T) {
+	c := newCLI(t)
+	c.backend.State.Volumes[0].Replicas[1] = status.Replica{Node: "b", State: status.ReplicaSyncing}
+	if out, _, _ := c.run(t.Context(), "status"); !strings.Contains(out, "b(syncing)") || strings.Contains(out, " left") {
+		t.Error(out)
+	}
+}

@@ -95,7 +95,7 @@ func (s *statusPage) text(p *printer) {
 	}
 	for _, v := range s.Volumes {
 		for _, r := range v.Replicas {
-			if r.State == "syncing" {
+			if r.State == "syncing" && r.ResyncTotal > 0 {
 				p.line("resync %s %s  %s  %s left%s", v.Name, r.Node, bar(r.ResyncDone, r.ResyncTotal),
 					p.size(r.ResyncTotal-min(r.ResyncDone, r.ResyncTotal)), timeLeft(r.ResyncLeft))
 			}

@@ -5,6 +5,16 @@ import (
 	"testing"
 )
 
+// A resync that waits in the queue does not know its size.
+func TestWaitingResync(t *testing.T) {
+	s, r := picture(), answers()
+	s.Volumes[0].Replicas[1].State = ReplicaStale
+	r[1].Report.Volumes[0].Replicas = []Replica{{Node: "b", State: ReplicaSyncing}}
+	if Merge(s, r); s.Problems[0].Cause != "volume vm: b waits for its resync" {
+		t.Errorf("%+v", s.Problems)
+	}
+}
+
 // A copy that its owner cannot fill is shown with the reason, unless its node is still starting.
 func TestObstacle(t *testing.T) {
 	for _, test := range []struct {

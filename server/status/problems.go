@@ -204,6 +204,8 @@ func missingReplicas(s *Status, v *Volume) (missing, good []string, expected boo
 			missing = append(missing, fmt.Sprintf("%s is stale, because its resyncs fail (%s)", r.Node, r.Obstacle))
 		case r.State == ReplicaStale:
 			missing = append(missing, r.Node+" is stale")
+		case r.State == ReplicaSyncing && r.ResyncTotal == 0:
+			missing = append(missing, r.Node+" waits for its resync")
 		case r.State == ReplicaSyncing:
 			text := fmt.Sprintf("%s is resyncing, %s left", r.Node,
 				vol.Size(r.ResyncTotal-min(r.ResyncDone, r.ResyncTotal)))
