@@ -9,11 +9,13 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/twinsan/twinsan/tests/lab"
 )
 
-// absenceRows and largeAbsenceRows are the names of absenceTable and largeAbsenceTable.
-const absenceRows, largeAbsenceRows = "absence", "absence-large"
+// The names of absenceTable, largeAbsenceTable and manyAbsenceTable.
+const absenceRows, largeAbsenceRows, manyAbsenceRows = "absence", "absence-large", "absence-many"
 
 // hosts says when hosts write 4 KiB at random during an absence.
 type hosts string
@@ -24,25 +26,66 @@ const (
 	hostsGoOn hosts = "go on" // all the time
 )
 
-func (b *bench) absenceTable(ctx context.Context) (string, error) { return b.absences(ctx, b.sizeMiB) }
+// writers are hosts that write 4 KiB at random.
+type writers struct {
+	mib   int64 // to the first ones of each volume
+	depth int   // of each volume
+	luns  []int
+	flags []string // more, for the load generator
+}
+
+func (b *bench) absenceTable(ctx context.Context) (string, error) {
+	return b.absences(ctx, writers{mib: b.sizeMiB, depth: 32, luns: []int{b.volume.LUN}})
+}
 
 // largeAbsenceTable is absenceTable for the volume of sizeTable, whose metadata may not fit the RAM.
 func (b *bench) largeAbsenceTable(ctx context.Context) (string, error) {
 	if err := b.setUpLarge(ctx); err != nil {
 		return "", err
 	}
-	return b.absences(ctx, b.largeGiB<<10, "--compress", sizeZeros)
+	return b.absences(ctx, writers{mib: b.largeGiB << 10, depth: 32, luns: []int{b.volume.LUN},
+		flags: []string{"--compress", sizeZeros}})
+}
+
+// manyAbsenceTable is absenceTable for a cluster with a volume for each virtual machine. Hosts write to 32 of them.
+func (b *bench) manyAbsenceTable(ctx context.Context) (string, error) {
+	const volumes, busy, atOnce = 250, 32, 8
+	var group errgroup.Group
+	group.SetLimit(atOnce)
+	luns := make([]int, volumes)
+	for i := range luns {
+		group.Go(func() error {
+			v, err := b.cluster.CreateVolume(ctx, fmt.Sprint("machine-", i), "100G")
+			if err == nil {
+				luns[i] = v.LUN
+			}
+			return err
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return "", err
+	}
+	return b.absences(ctx, writers{mib: b.sizeMiB / busy, depth: 1, luns: luns[:busy]})
+}
+
+// start lets them write through a node.
+func (w writers) start(ctx context.Context, b *bench, node string) (*lab.Load, error) {
+	args := append([]string{"--rw", "randwrite", "--iodepth", fmt.Sprint(w.depth), "--ramp", "0", "--runtime", "3600",
+		"--size", fmt.Sprint(w.mib << 20)}, w.flags...)
+	for _, lun := range w.luns {
+		args = append(args, b.cluster.URL(node, lun))
+	}
+	return lab.Start(ctx, b.iscsiload, args...)
 }
 
 // absences kills the node that does not own the volume, starts it again after each of the given times, and measures how
-// soon it is in sync. Hosts write to the first mib MiB; content has more flags for the load generator.
-func (b *bench) absences(ctx context.Context, mib int64, content ...string) (string, error) {
-	load := append([]string{"--rw", "randwrite", "--iodepth", "32", "--ramp", "0", "--runtime", "3600", "--size",
-		fmt.Sprint(mib << 20)}, content...)
+// soon it is in sync.
+func (b *bench) absences(ctx context.Context, load writers) (string, error) {
 	var t strings.Builder
-	fmt.Fprintf(&t, "\nA node that was killed comes back; 4K random writes to %d MiB, 32 in flight\n\n"+
+	fmt.Fprintf(&t, "\nA node that was killed comes back; 4K random writes to %d x %d MiB, %d in flight\n\n"+
 		"| away | hosts | missed MiB | portals open after | in sync after | writes/s before | "+
-		"writes/s meanwhile | status said, of the time left |\n|--:|---|--:|--:|--:|--:|--:|--:|\n", mib)
+		"writes/s meanwhile | status said, of the time left |\n|--:|---|--:|--:|--:|--:|--:|--:|\n",
+		len(load.luns), load.mib, len(load.luns)*load.depth)
 	for _, away := range strings.Split(b.away, ",") {
 		d, err := time.ParseDuration(away)
 		if err != nil {
@@ -68,7 +111,7 @@ func (b *bench) absences(ctx context.Context, mib int64, content ...string) (str
 
 // returned is what one absence showed. The times begin with the command that starts the node.
 type returned struct {
-	missed            int64
+	missed            int64 // by the copy that missed most
 	portals, took     time.Duration
 	before, meanwhile float64 // writes a second
 	left              []estimate
@@ -93,14 +136,14 @@ func (a *returned) said() string {
 	return fmt.Sprintf("%.1f (%.1f to %.1f)", parts[len(parts)/2], parts[0], parts[len(parts)-1])
 }
 
-func (b *bench) absence(ctx context.Context, away time.Duration, h hosts, load []string) (a returned, err error) {
+func (b *bench) absence(ctx context.Context, away time.Duration, h hosts, load writers) (a returned, err error) {
 	if b.volume, err = b.cluster.Volume(ctx, volumeName); err != nil {
 		return a, err
 	}
 	owner, other := b.volume.Owner, b.volume.Other()
 	// during runs f beside writes and returns their rate.
 	during := func(f func() error) (float64, error) {
-		l, err := lab.Start(ctx, b.iscsiload, append(slices.Clone(load), b.cluster.URL(owner, b.volume.LUN))...)
+		l, err := load.start(ctx, b, owner)
 		if err != nil {
 			return 0, err
 		}
