@@ -136,7 +136,7 @@ func (p *dialer) serve(ctx context.Context) error {
 	l.Append(wire.Header{Type: wire.Hello}, wire.AppendGreeting(nil, &hello), ballast[:])
 	l.Send()
 	greeted := false
-	c.SetReadDeadline(time.Now().Add(5 * time.Second))
+	c.SetReadDeadline(time.Now().Add(greetingMax))
 	err = l.Read(func(h wire.Header, meta, data []byte) error {
 		if greeted {
 			return p.handle(l, h, meta, data)
@@ -171,6 +171,10 @@ func (p *dialer) serve(ctx context.Context) error {
 	p.down(l, err)
 	return err
 }
+
+// greetingMax is how long a node waits for the answer to its greeting. The other end waits longer for the greeting: if
+// it closed the connection first, this one would report that and not the cause.
+const greetingMax = 5 * time.Second
 
 // ballast makes greetings longer than a jumbo frame (L6).
 var ballast [16 << 10]byte
@@ -301,7 +305,7 @@ func (n *Node) Accept(from NodeID, c net.Conn) {
 	}
 	n.spawn(l.Write)
 	greeted, scratch := false, beaconBuffers{}
-	c.SetReadDeadline(time.Now().Add(5 * time.Second))
+	c.SetReadDeadline(time.Now().Add(greetingMax + time.Second))
 	err := l.Read(func(h wire.Header, meta, data []byte) error {
 		if !greeted {
 			if h.Type != wire.Hello {
