@@ -45,8 +45,8 @@ RACE_FLAGS       := -short
 UNIT_PACKAGES    := $(PACKAGES)
 UNIT_FLAGS       :=
 
-# Tests that "make test" runs without the detector: they count allocations, or do so much work that it makes them take
-# minutes together. "make race" has them.
+# Tests that "make test" runs without the detector: they count allocations, or it slows them too much. "make race"
+# runs the slow ones under it.
 UNRACED := TestNoAllocation TestWriteAllocates TestForwardedWriteAllocates TestBuffersUsedAgain TestSentToChanged \
 	TestAnyOrder TestScatteredSections TestMeanwhile TestReserveToken TestDataTransfer_RFC7143_11_7 TestDeletedMakeRoom \
 	TestHostsUseWhatIsRestored TestReserveHolds TestFallback TestThrottle TestResyncGoesOn TestResyncMovesWhatChanged \

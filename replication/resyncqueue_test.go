@@ -108,7 +108,7 @@ func TestManyResyncs(t *testing.T) {
 	}
 }
 
-// TestBesideLongResyncs (Y6): a new volume and one that has missed little do not wait for hours with one copy.
+// TestBesideLongResyncs (Y6): short resyncs, and that of a new volume, do not wait for long ones to end.
 func TestBesideLongResyncs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t)

@@ -345,8 +345,8 @@ func (c *Cluster) notify() {
 // breatherMax bounds the pause after a call of OnChange.
 const breatherMax = 20 * time.Millisecond
 
-// carryOut passes a state to OnChange, and rests for some times as long as that took. OnChange looks at all volumes,
-// and the loss or return of a node brings some changes for each of them. Without the rest it would take a whole
+// carryOut passes a state to OnChange, and then pauses four times as long as that took. OnChange looks at all volumes,
+// and the loss or return of a node brings several changes for each of them. Without the pause it would take a whole
 // processor meanwhile.
 func (c *Cluster) carryOut(s *State) {
 	began := time.Now()
