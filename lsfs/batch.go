@@ -15,7 +15,8 @@ type batch struct {
 	end     int    // end of the records
 	n       int    // records
 	ops     []*Op
-	fresh   []fresh // identities made by this batch, in order
+	claims  []volumePair // of ops, see Op.claims
+	fresh   []fresh      // identities made by this batch, in order
 	slots   freshTable
 	begun   map[uint32]uint64  // by leaf: next slot on the identity page begun for it
 	known   map[uint32]scanned // see state.scanRange

@@ -9,6 +9,9 @@ import (
 
 // stage checks an operation against its volume and appends its record.
 func (s *Store) stage(op *Op, refuse bool) error {
+	if op.Kind == opTask {
+		return s.stageTask(op.task)
+	}
 	b := &s.batch
 	to, err := s.look(op)
 	if err != nil {

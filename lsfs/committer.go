@@ -135,8 +135,7 @@ func (s *Store) runOnce() bool {
 // runBatch logs and applies the operations that take put into the batch.
 func (s *Store) runBatch(refuse bool) {
 	b := &s.batch
-	if b.ops[0].Kind == opTask {
-		op := b.ops[0]
+	if op := b.ops[0]; op.Kind == opTask && op.task.alone() {
 		op.err = s.runTask(op.task)
 		s.finish()
 		return
@@ -279,7 +278,7 @@ func (s *Store) reapAll(bids []BID) {
 // first the task may still take effect.
 func (s *Store) do(ctx context.Context, t *task) error {
 	t.done = make(chan error, 1)
-	op := &Op{Kind: opTask, Volume: t.volume, task: t}
+	op := t.op()
 	op.Done = func(_ *Op, err error) { t.done <- err }
 	q := &s.queue
 	q.mu.Lock()

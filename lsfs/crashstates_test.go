@@ -38,6 +38,7 @@ type lane struct {
 	model  *site
 	look   *reader
 	lax    *rand.Rand
+	claims *rand.Rand
 	cold   bool
 	meddle *rand.Rand // nil: nothing happens between the writes of the cleaner and of checkpoints
 	driver *driver    // that has the images
@@ -157,6 +158,9 @@ func exploreLane(seed uint64, look *reader, x *explored) error {
 	} else if l.lax.IntN(3) == 0 {
 		l.cfg.FlushBytes = 16 << 10
 	}
+	if l.claims = rand.New(rand.NewPCG(seed, 0x636c6169)); l.claims.IntN(2) == 0 {
+		l.claims = nil
+	}
 	if l.meddle = rand.New(rand.NewPCG(seed, 0x6d656464)); l.meddle.IntN(2) == 0 {
 		l.meddle = nil
 	} else {
@@ -220,7 +224,7 @@ func (l *lane) abandon(d *driver) {
 
 // past gives the pool a history, so that its segments hold what was there before.
 func (l *lane) past(steps int) error {
-	d := &driver{rng: l.rng, images: l.images, big: true, lax: l.lax, cold: l.cold, meddler: l.meddle}
+	d := &driver{rng: l.rng, images: l.images, big: true, lax: l.lax, claims: l.claims, cold: l.cold, meddler: l.meddle}
 	if err := l.start(d, l.model); err != nil {
 		return err
 	}
@@ -244,7 +248,7 @@ func (l *lane) workload(number int, x *explored) error {
 		m.Mark()
 		m.Record(tape, i)
 	}
-	d := &driver{rng: l.rng, images: l.images, tape: tape, lax: l.lax, cold: l.cold, meddler: l.meddle}
+	d := &driver{rng: l.rng, images: l.images, tape: tape, lax: l.lax, claims: l.claims, cold: l.cold, meddler: l.meddle}
 	run := func() error {
 		if err := l.start(d, l.model); err != nil {
 			return err
@@ -367,7 +371,7 @@ func (l *lane) state(loss devicetest.Loss, workload, event int, unsynced []devic
 	}
 	// Go on from here, and open once more.
 	x.goneOn.Add(1)
-	d := &driver{rng: rng, images: l.images, lax: l.lax, cold: l.cold, meddler: l.meddle}
+	d := &driver{rng: rng, images: l.images, lax: l.lax, claims: l.claims, cold: l.cold, meddler: l.meddle}
 	if err := l.start(d, models[found]); err != nil {
 		return true, fmt.Errorf("go on: %w", err)
 	}

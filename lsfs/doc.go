@@ -44,7 +44,7 @@
 //	family.go, familyscan.go     copies of a leaf that share its references
 //	gaps.go unreadable.go correct.go  going on without unreadable metadata; correcting counters
 //	queue.go committer.go        queued operations and tasks, and the role that commits them
-//	gather.go                    how long a commit waits for more operations
+//	gather.go take.go            how long a commit waits for more operations; which ones share it
 //	batch.go commit.go task.go movetask.go snapshotrecord.go  how they become a commit
 //	checkpoint.go backlog.go load.go replay.go stored.go  how the state gets to a device and back
 //	checkpointloop.go discard.go  when a checkpoint is taken unasked; discards between checkpoints

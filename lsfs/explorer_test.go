@@ -179,6 +179,7 @@ type driver struct {
 	big     bool           // writes are larger: to get around the log sooner
 	cold    bool           // all that moves is cold
 	lax     *rand.Rand     // nil: no operation is relaxed. Its own, so that a seed is the history that it was
+	claims  *rand.Rand     // nil: batches have neither tasks nor snapshots. Its own too
 	current string         // what runs, for messages
 	done    []string
 
@@ -322,7 +323,7 @@ func (d *driver) run(ops ...*Op) error {
 					}
 				}
 			}
-			d.s.Append(op)
+			enqueue(d.s, op)
 		}
 	})
 	if left > 0 || errors.Is(failed, ErrNoSpace) {
@@ -338,15 +339,11 @@ func (d *driver) run(ops ...*Op) error {
 }
 
 func (d *driver) task(t *task) error {
-	op := &Op{Kind: opTask, Volume: t.volume, task: t}
+	op := t.op()
 	var failed error
 	left := 1
 	op.Done = func(_ *Op, err error) { left, failed = 0, err }
-	d.alone(func() {
-		d.s.queue.mu.Lock()
-		d.s.queue.push(op)
-		d.s.queue.mu.Unlock()
-	})
+	d.alone(func() { enqueue(d.s, op) })
 	if left > 0 {
 		return errFull
 	}
@@ -632,6 +629,28 @@ func (d *driver) op(m *site, id vol.ID) (*Op, *siteVolume) {
 	return op, v
 }
 
+// claim makes a task or a snapshot for a batch, and what it makes of the model.
+func (d *driver) claim(m *site) (*Op, *site) {
+	ids, snaps := m.ids(), slices.Sorted(maps.Keys(m.snaps))
+	id := ids[d.claims.IntN(len(ids))]
+	v := m.vols[id].clone()
+	switch k, blocks := d.claims.IntN(8), uint64(len(v.part[0].blocks)); {
+	case k < 3 && len(snaps) <= 3:
+		v.meta.Durable = vol.OpID{Epoch: max(1, v.meta.Durable.Epoch), Seq: v.meta.Durable.Seq + 1}
+		op := &Op{Kind: OpSnapshot, Volume: id, Snapshot: m.last + 1, ID: v.meta.Durable}
+		return op, m.with(id, v).withSnapshot(op.Snapshot, m.vols[id])
+	case k < 5 && len(snaps) > 0:
+		snap := snaps[d.claims.IntN(len(snaps))]
+		return (&task{kind: taskForget, volume: snap}).op(), m.withSnapshot(snap, nil)
+	case k == 5 && blocks > 200:
+		v.resize(blocks - 100)
+		return (&task{kind: taskResize, volume: id, blocks: blocks - 100}).op(), m.with(id, v)
+	}
+	v.meta.Inconsistent = !v.meta.Inconsistent
+	v.meta.Durable.Seq += vol.Seq(d.claims.IntN(3))
+	return (&task{kind: taskMeta, volume: id, meta: &v.meta}).op(), m.with(id, v)
+}
+
 // long makes more of n blocks now and then, where that is more than one slice.
 func (d *driver) long(n int) int {
 	if d.tight && d.rng.IntN(3) == 0 {
@@ -714,6 +733,11 @@ func (d *driver) step() error {
 			m = m.with(op.Volume, v)
 			d.models = append(d.models, m)
 			ops = append(ops, op)
+			if d.claims != nil && d.claims.IntN(2) == 0 {
+				op, m = d.claim(m)
+				d.models = append(d.models, m)
+				ops = append(ops, op)
+			}
 		}
 		say("batch of %d", len(ops))
 		d.mark()

@@ -152,22 +152,6 @@ func (x *clan) batch() {
 	x.must(together(x.s, ops))
 }
 
-// together queues operations so that they may share a commit, and returns their errors.
-func together(s *Store, ops []*Op) (err error) {
-	done := make(chan error, len(ops))
-	s.enter()
-	for _, op := range ops {
-		op.Done = func(_ *Op, err error) { done <- err }
-		s.Append(op)
-	}
-	s.leave()
-	s.Kick()
-	for range ops {
-		err = errors.Join(err, <-done)
-	}
-	return err
-}
-
 // forget mostly takes all pages out of RAM. Otherwise the log grows for the next start.
 func (x *clan) forget() {
 	if x.rng.IntN(4) > 0 {

@@ -6,8 +6,6 @@ import (
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/format"
-	"github.com/twinsan/twinsan/lsfs/pages"
-	"github.com/twinsan/twinsan/vol"
 )
 
 // queue holds the operations and tasks that wait for the next commit. The goroutine that sets busy has the committing
@@ -189,111 +187,6 @@ func (q *queue) await() {
 	q.others++
 	q.wake.Wait()
 	q.others--
-}
-
-// take moves operations to the batch: as many as fit one commit.
-func (s *Store) take() {
-	q := &s.queue
-	b := &s.batch
-	b.ops = b.ops[:0]
-	q.gather.over(q.n)
-	size := int64(format.CommitHeaderSize)
-	left := s.log.left.Load() // a hint: a stale value costs at most the end of a segment
-	target := min(commitTarget, int64(s.segs.Bytes)/4)
-	limit := min(s.commitMax, target)
-	blocks, most := 0, &s.cfg.portions
-	changed, room := int64(0), s.roomForPages()
-	clones := false
-	for op := q.head; op != nil; op = q.head {
-		n := int64(op.recordBytes) + int64(op.payloadBytes)
-		alone := op.alone(most)
-		work := int(min(op.Count, uint32(most.unmap)))
-		if op.Kind == OpClone {
-			work *= 2 // identities of two ranges
-		}
-		// In a shared leaf the identities of all its blocks may change, even if the operation touches only some.
-		changed += min(s.identitiesMost(int64(work)+2*format.WordsPerPage), s.pg.Pages())
-		if len(b.ops) > 0 && (op.Kind == OpCopy) != (b.ops[0].Kind == OpCopy) {
-			limit = min(limit, target/2) // a host's write does not wait long for blocks of a resync
-		}
-		if len(b.ops) > 0 && (alone || limit < size+n || left > int64(s.segs.Bytes)/minTail && left < roundUp(size+n) ||
-			most.blocks < blocks+work || room < changed || most.ops <= len(b.ops) || clones && op.afterShare(b.ops)) {
-			break
-		}
-		q.head = op.next
-		if q.head == nil {
-			q.tail = nil
-		}
-		q.n--
-		op.next = nil
-		b.ops = append(b.ops, op)
-		clones = clones || op.Kind == OpClone
-		size += n
-		blocks += work
-		if alone {
-			break
-		}
-	}
-	if len(b.ops) > inlineOps {
-		q.crowd = crowdCommits
-	} else if q.crowd > 0 {
-		q.crowd--
-	}
-}
-
-// alone says whether an operation gets a commit of its own. Tasks do, and so do operations that are applied in slices:
-// a checkpoint may be cut between two of them.
-func (op *Op) alone(most *portions) bool {
-	switch op.Kind {
-	case OpUnmap:
-		return uint64(op.Count) > most.unmap
-	case OpClone:
-		return uint64(op.Count) > most.clone
-	}
-	// Operations after a snapshot or rollback must find its pages shared.
-	return op.Kind == opTask || op.Kind == OpSnapshot && op.Snapshot != 0 || op.Kind == OpRollback
-}
-
-// afterShare says whether an operation must wait for the next batch, because an earlier clone in this batch will share
-// leaves that it reaches. A change of a shared leaf needs more metadata, and all of that must have been read before the
-// operation is logged. But the leaf does not count as shared until the clone is applied.
-func (op *Op) afterShare(before []*Op) bool {
-	for _, c := range before {
-		const leaf = format.WordsPerPage
-		if c.Kind != OpClone || (c.Start-c.SourceStart)%leaf != 0 ||
-			c.Start+vol.BlockNo(c.Count) < (c.Start+leaf-1)&^(leaf-1)+leaf {
-			continue
-		}
-		meets := func(v vol.ID, start vol.BlockNo) bool {
-			same := func(w vol.ID, at vol.BlockNo) bool {
-				return v == w && start>>pages.WordShift <= (at+vol.BlockNo(c.Count)-1)>>pages.WordShift &&
-					at>>pages.WordShift <= (start+vol.BlockNo(op.Count)-1)>>pages.WordShift
-			}
-			return op.Count > 0 && (same(c.Volume, c.Start) || same(c.Source, c.SourceStart))
-		}
-		if meets(op.Volume, op.Start) || op.Kind == OpClone && meets(op.Source, op.SourceStart) {
-			return true
-		}
-	}
-	return false
-}
-
-// putBack returns the operations of the batch from i on to the head of the queue.
-func (s *Store) putBack(i int) {
-	q := &s.queue
-	b := &s.batch
-	q.mu.Lock()
-	for k := len(b.ops) - 1; k >= i; k-- {
-		op := b.ops[k]
-		b.ops[k] = nil
-		if op.next = q.head; q.tail == nil {
-			q.tail = op
-		}
-		q.head = op
-		q.n++
-	}
-	q.mu.Unlock()
-	b.ops = b.ops[:i]
 }
 
 func (q *queue) reap(b BID) {

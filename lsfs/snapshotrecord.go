@@ -39,16 +39,15 @@ func (s *Store) putSize(at []byte, op *Op) {
 	format.AppendVolume(at[:0], format.RecordResize, uint64(op.Volume), size)
 }
 
-// snapshotTask appends the record of a task of snapshots to buf. If it appends nothing there is nothing to do. v is
-// the volume or snapshot with the task's id, or nil.
+// snapshotTask is taskRecord for a task of snapshots. v is the volume or snapshot with the task's id, or nil.
 func (s *Store) snapshotTask(t *task, v *Volume, buf []byte) ([]byte, error) {
 	s.mu.RLock()
 	buf, err := s.snapshotRecord(t, v, buf)
 	s.mu.RUnlock()
-	if err != nil || len(buf) == format.CommitHeaderSize {
+	if err != nil || len(buf) == 0 {
 		return buf, err
 	}
-	r, _, err := format.NextRecord(buf[format.CommitHeaderSize:])
+	r, _, err := format.NextRecord(buf)
 	switch { // find out before anything is logged whether the metadata can be read
 	case err != nil:
 	case r.Kind == format.RecordForge:

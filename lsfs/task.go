@@ -27,12 +27,13 @@ const (
 	taskWork // calls run, which logs and applies by itself
 )
 
-// task is a change that is not an operation of a volume. It gets a commit of its own.
+// task is a change that is not an operation of a volume.
 type task struct {
 	kind    taskKind
 	volume  vol.ID
 	blocks  uint64
 	replica [16]byte
+	meta    *Meta // the new meta; nil: change makes it of the old one
 	change  func(*Meta)
 	start   uint64 // trim: [start, end)
 	end     uint64
@@ -80,7 +81,30 @@ func (m *move) logged() int {
 // errTail makes Resize wait until the blocks behind the end are freed.
 var errTail = errors.New("blocks beyond the end are still being freed")
 
-// runTask logs and applies a task. A task that has nothing to do, or cannot be done, logs nothing.
+// taskBytes is more than the record of a task takes, without the epochs and the state of a meta.
+const taskBytes = 256
+
+func metaBytes(m *Meta) int { return taskBytes + 16*len(m.EpochLog) + len(m.State) }
+
+// op returns the operation that carries the task through the queue.
+func (t *task) op() *Op {
+	op := &Op{Kind: opTask, Volume: t.volume, task: t, recordBytes: taskBytes}
+	if t.meta != nil {
+		op.recordBytes = uint32(metaBytes(t.meta))
+	}
+	return op
+}
+
+// alone says whether a task gets a commit of its own: it holds many pages, or the length of its record is not known.
+func (t *task) alone() bool {
+	return t.frees() || t.kind == taskMove || t.kind == taskWork || t.change != nil
+}
+
+// frees says whether a task only frees what an earlier, durable record has given up. Its commit waits for no flush: if
+// a power cut takes it back, the trimmer does it again.
+func (t *task) frees() bool { return t.kind == taskTrim || t.kind == taskShed || t.kind == taskGone }
+
+// runTask logs and applies a task, in a commit of its own.
 func (s *Store) runTask(t *task) error {
 	if err := s.Failure(); err != nil {
 		return err
@@ -88,64 +112,7 @@ func (s *Store) runTask(t *task) error {
 	s.nextRound()
 	b := &s.batch
 	b.reset()
-	s.mu.RLock()
-	v := s.holderOf(t.volume)
-	var meta Meta
-	var size, tail uint64
-	deleting := false
-	if v != nil {
-		meta, size, tail, deleting = v.meta, v.size.Load(), v.tailEnd, v.deleting
-	}
-	s.mu.RUnlock()
-	switch missing := v == nil || deleting || v.bare; {
-	case missing && (t.kind == taskDelete || t.kind == taskResize || t.kind == taskMeta):
-		return fmt.Errorf("volume %d: %w", t.volume, ErrNoVolume)
-	}
-	buf := b.buf[:format.CommitHeaderSize]
 	switch t.kind {
-	case taskCreate:
-		if v != nil {
-			return fmt.Errorf("create volume %d: %w", t.volume, ErrExists)
-		}
-		buf = format.AppendCreate(buf, uint64(t.volume), t.blocks, t.replica)
-	case taskDelete:
-		buf = format.AppendVolume(buf, format.RecordDelete, uint64(t.volume))
-	case taskResize:
-		if t.blocks == size {
-			return nil
-		}
-		if size < t.blocks && size < tail {
-			return errTail
-		}
-		buf = format.AppendVolume(buf, format.RecordResize, uint64(t.volume), t.blocks)
-	case taskMeta:
-		t.change(&meta)
-		if format.EpochLogMax < len(meta.EpochLog) || format.StateMax < len(meta.State) {
-			return fmt.Errorf("volume %d: %d epochs, %d bytes of state: %w", t.volume, len(meta.EpochLog),
-				len(meta.State), ErrInvalidOp)
-		}
-		f := meta.stored()
-		if int64(cap(buf)) < roundUp(int64(len(buf)+256+16*len(f.EpochLog)+len(f.State))) {
-			return fmt.Errorf("volume %d: meta does not fit a segment: %w", t.volume, ErrInvalidOp)
-		}
-		buf = format.AppendMetaRecord(buf, uint64(t.volume), &f)
-	case taskTrim:
-		if n := s.cfg.portions.shed; s.roomToShed(n) < n {
-			return nil // the trimmer will wait
-		}
-		// Since then a rollback may have brought another map, with a tail of its own.
-		if v == nil || t.start < size || tail < t.end || v.floor != t.floor {
-			return nil
-		}
-		if err := s.stageUnmap(v, t.start, t.end-t.start); err != nil {
-			return err
-		}
-		buf = format.AppendVolume(buf, format.RecordTrim, uint64(t.volume), t.start, t.end)
-	case taskGone:
-		if v == nil {
-			return nil
-		}
-		buf = format.AppendVolume(buf, format.RecordGone, uint64(t.volume))
 	case taskMove:
 		if err := s.roomToMove(t.moves); err != nil {
 			return err
@@ -153,21 +120,94 @@ func (s *Store) runTask(t *task) error {
 		return s.runMoves(t.moves)
 	case taskWork:
 		return t.run()
-	default:
-		var err error
-		if buf, err = s.snapshotTask(t, v, buf); err != nil || len(buf) == format.CommitHeaderSize {
-			return err
-		}
 	}
-	b.end, b.n = len(buf), 1
+	if err := s.stageTask(t); err != nil || b.n == 0 {
+		return err
+	}
+	b.relaxed = t.frees()
 	if err := s.write(); err != nil {
 		return err
 	}
-	if err := s.applyBatch(); err != nil {
-		return err
+	return s.applyBatch()
+}
+
+// stageTask appends the record of a task to the batch. A task that has nothing to do, or cannot be done, has none.
+func (s *Store) stageTask(t *task) error {
+	b := &s.batch
+	record, err := s.taskRecord(t, b.buf[b.end:b.end])
+	if err == nil && len(record) > 0 {
+		b.end += len(record)
+		b.n++
 	}
-	if t.kind == taskMeta {
-		v.built = meta.Durable.Seq
+	return err
+}
+
+// taskRecord checks a task, and appends its record to buf, which is empty.
+func (s *Store) taskRecord(t *task, buf []byte) ([]byte, error) {
+	s.mu.RLock()
+	v := s.holderOf(t.volume)
+	var size, tail uint64
+	missing := v == nil || v.deleting || v.bare
+	if v != nil {
+		size, tail = v.size.Load(), v.tailEnd
 	}
-	return nil
+	s.mu.RUnlock()
+	if missing && (t.kind == taskDelete || t.kind == taskResize || t.kind == taskMeta) {
+		return nil, fmt.Errorf("volume %d: %w", t.volume, ErrNoVolume)
+	}
+	switch t.kind {
+	case taskCreate:
+		if v != nil {
+			return nil, fmt.Errorf("create volume %d: %w", t.volume, ErrExists)
+		}
+		return format.AppendCreate(buf, uint64(t.volume), t.blocks, t.replica), nil
+	case taskDelete:
+		return format.AppendVolume(buf, format.RecordDelete, uint64(t.volume)), nil
+	case taskResize:
+		if t.blocks == size {
+			return nil, nil
+		}
+		if size < t.blocks && size < tail {
+			return nil, errTail
+		}
+		return format.AppendVolume(buf, format.RecordResize, uint64(t.volume), t.blocks), nil
+	case taskMeta:
+		return t.metaRecord(v, buf)
+	case taskTrim:
+		if n := s.cfg.portions.shed; s.roomToShed(n) < n {
+			return nil, nil // the trimmer will wait
+		}
+		// Since then a rollback may have brought another map, with a tail of its own.
+		if v == nil || t.start < size || tail < t.end || v.floor != t.floor {
+			return nil, nil
+		}
+		if err := s.stageUnmap(v, t.start, t.end-t.start); err != nil {
+			return nil, err
+		}
+		return format.AppendVolume(buf, format.RecordTrim, uint64(t.volume), t.start, t.end), nil
+	case taskGone:
+		if v == nil {
+			return nil, nil
+		}
+		return format.AppendVolume(buf, format.RecordGone, uint64(t.volume)), nil
+	}
+	return s.snapshotTask(t, v, buf)
+}
+
+// metaRecord is taskRecord for a new meta of v. The next operation of v follows the one that the meta names.
+func (t *task) metaRecord(v *Volume, buf []byte) ([]byte, error) {
+	m := t.meta
+	if m == nil {
+		m = new(v.Meta())
+		t.change(m)
+	}
+	if format.EpochLogMax < len(m.EpochLog) || format.StateMax < len(m.State) {
+		return nil, fmt.Errorf("volume %d: %d epochs, %d bytes of state: %w", t.volume, len(m.EpochLog), len(m.State),
+			ErrInvalidOp)
+	}
+	if cap(buf) < metaBytes(m) {
+		return nil, fmt.Errorf("volume %d: meta does not fit a segment: %w", t.volume, ErrInvalidOp)
+	}
+	v.built = m.Durable.Seq
+	return format.AppendMetaRecord(buf, uint64(t.volume), new(m.stored())), nil
 }

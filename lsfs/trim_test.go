@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/twinsan/twinsan/lsfs/device"
+	"github.com/twinsan/twinsan/lsfs/device/devicetest"
+	"github.com/twinsan/twinsan/lsfs/format"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -109,4 +111,39 @@ func TestDeletionLeavesTime(t *testing.T) {
 		}
 		mustClose(t, s)
 	})
+}
+
+// TestFreeingNeedsNoFlush: the steps that free a deleted volume wait for no flush. A power cut takes them back, and the
+// next start frees the volume again.
+func TestFreeingNeedsNoFlush(t *testing.T) {
+	ctx := context.Background()
+	r := newRig(t, 1, 32<<20)
+	r.opts = neverFlush
+	r.configure()
+	s := r.start()
+	defer mustClose(t, s)
+	const leaves = 4 * shedLeaves
+	mustCreate(t, s, 1, leaves*format.WordsPerPage)
+	c := newClient(t, s)
+	for i := range uint64(leaves) {
+		c.must(c.write(1, vol.Seq(i+1), vol.BlockNo(i*format.WordsPerPage), noise(i+1)))
+	}
+	freed := func(s *Store) func() bool {
+		return func() bool { return s.stored.Load() == 0 && len(core{s}.wasteful()) == 0 }
+	}
+	was := flushed(s)
+	if err := s.DeleteVolume(ctx, 1); err != nil {
+		t.Fatal(err)
+	}
+	until(t, "the volume is freed", freed(s))
+	if n := flushed(s) - was; n != 1 {
+		t.Errorf("%d flushes, want that of the deletion alone", n)
+	}
+	after := r.crash(devicetest.CrashOptions{}).start()
+	defer mustClose(t, after)
+	if after.Volume(1) != nil {
+		t.Error("the volume is back")
+	}
+	until(t, "the volume is freed again", freed(after))
+	mustCheck(t, after)
 }

@@ -68,7 +68,7 @@ func (s *Store) takes(op *Op) bool {
 // SetMeta replaces the whole meta, including Durable, EpochLog and State. It is durable on return, and takes its place
 // in the order of operations. On a volume with operations under way use UpdateMeta.
 func (v *Volume) SetMeta(ctx context.Context, m Meta) error {
-	return v.UpdateMeta(ctx, func(p *Meta) { *p = m })
+	return v.s.do(ctx, &task{kind: taskMeta, volume: v.id, meta: &m})
 }
 
 // UpdateMeta changes the meta after all operations that were appended before. change gets the meta as it is then. It

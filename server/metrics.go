@@ -188,7 +188,7 @@ var (
 	descLogBytes  = description("log_bytes_total", "Bytes written to the devices: log, checkpoints, moved blocks.")
 	descUnflushed = description("log_unflushed_bytes",
 		"Bytes of log that wait for a flush (write policy mirrored-ram).")
-	descRelaxed = description("log_relaxed_commits_total", "Commits that were answered before their flush.")
+	descRelaxed = description("log_relaxed_commits_total", "Commits that did not wait for their flush.")
 	descCleaner = description("cleaner_bytes_total", "Bytes that the cleaner moved.")
 	descPaced   = description("space_paced_seconds_total",
 		"Time that operations were held back so that cleaning and checkpoints keep up.")
