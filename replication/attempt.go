@@ -44,6 +44,10 @@ const (
 	sentChunks     = 16
 )
 
+// Calls of a resync wait in the same queues as the writes of hosts. Where these are long, parallelChunks would make
+// little progress. So one chunk may be under way for each chunkWait that a write usually takes.
+const chunkWait = 5 * time.Millisecond
+
 // gentleChunks are under way while initiators feel a resync that keeps its schedule (Y6). Hosts under full load then
 // keep half of their rate.
 const gentleChunks = 1
@@ -137,13 +141,14 @@ func (s *resync) takeOff() error {
 
 // places returns how many chunks or parcels may be under way.
 func (s *resync) places(now Instant) int32 {
-	switch t := &s.v.node.throttle; {
+	t, queue := &s.v.node.throttle, &s.v.node.resyncs
+	switch {
 	case !t.working(now):
-		return s.v.node.resyncs.share(quietChunks)
+		return queue.share(quietChunks)
 	case s.schedule.kept(now, s.done.Load(), s.total.Load()) && t.felt(now):
 		return gentleChunks
 	}
-	return s.v.node.resyncs.share(parallelChunks)
+	return queue.share(int32(min(max(t.usualWrite()/chunkWait, parallelChunks), sentChunks)))
 }
 
 // begins records the chunks that have to be compared. away is nil if there is no list of what the replica missed.

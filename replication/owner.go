@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/replication/link"
@@ -173,7 +172,11 @@ func (v *Volume) retireLocked(list []*work) []*work {
 		v.owner.retiredAt = reign.Never
 		if w.op.ID.Seq == v.owner.sample.seq {
 			v.owner.sample.seq = 0
-			v.node.sampled(false, time.Duration(v.node.now()-v.owner.sample.at))
+			when := ordinary
+			if len(v.g.Record().InSync) == 1 {
+				when = oneCopy
+			}
+			v.node.sampled(&v.node.throttle.write, v.owner.sample.at, when)
 		}
 		list = append(list, w)
 	}

@@ -2,7 +2,6 @@ package replication
 
 import (
 	"context"
-	"time"
 
 	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/vol"
@@ -47,8 +46,7 @@ func (v *Volume) readWarm(r *Request, elsewhere func()) bool {
 func (v *Volume) readSlow(r *Request, elsewhere func()) {
 	h := &hold{start: vol.BlockNo(r.Off / blockSize), end: vol.BlockNo((r.Off + r.Len + blockSize - 1) / blockSize)}
 	if v.owner.sample.read.Load() && v.owner.sample.read.CompareAndSwap(true, false) {
-		began := v.node.now()
-		defer func() { v.node.sampled(true, time.Duration(v.node.now()-began)) }()
+		defer v.node.sampled(&v.node.throttle.read, v.node.now(), ordinary)
 	}
 	err := v.lock(h, r, nil)
 	if err == nil {

@@ -57,15 +57,13 @@ func (n *Node) yield(ctx context.Context) error {
 	}
 }
 
-// sampled records the latency of a command that was chosen to be measured.
-func (n *Node) sampled(read bool, took time.Duration) {
-	t := &n.throttle
-	now, running := n.now(), n.resyncs.active.Load() > 0
+// sampled records the latency of a command that was chosen to be measured. f is the throttle's read or write.
+func (n *Node) sampled(f *foreground, began Instant, when occasion) {
+	t, now := &n.throttle, n.now()
 	t.mu.Lock()
-	f := &t.write
-	if read {
-		f = &t.read
+	defer t.mu.Unlock()
+	if n.resyncs.active.Load() > 0 || t.yielded(now) { // exports are no resyncs
+		when = copying
 	}
-	f.observe(now, took, running || t.yielded(now)) // exports are no resyncs
-	t.mu.Unlock()
+	f.observe(now, time.Duration(now-began), when)
 }

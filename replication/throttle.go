@@ -36,18 +36,21 @@ type throttle struct {
 	filled      Instant // when tokens were computed
 	sent        float64 // bytes sent since judged
 	judged      Instant
+	mean        float64 // bytes a second of the last judgements: chunks leave in bursts
 	exported    Instant // when an export has read last
 }
 
 // foreground is the latency of one kind of command, in nanoseconds.
 type foreground struct {
 	now, usual float64 // usual: latency while no resync or export runs
+	mirrored   float64 // the same, without the writes that went to one copy only; 0: not known
 	heard      Instant
 	fresh      bool // observed since the last judgement
 }
 
 const (
 	foreTimes   = 1.8
+	mirrorTimes = 2                         // a second copy makes writes take at most so many times as long
 	foreMin     = float64(time.Millisecond) // resyncs do not give way to latencies below this
 	foreUnknown = float64(5 * time.Millisecond)
 	foreQuiet   = Instant(time.Second) // no initiator is at work after this long without a command
@@ -55,21 +58,37 @@ const (
 	waitAtMost  = 100 * time.Millisecond
 )
 
-// observe records the latency of one command. running: a resync was under way.
-func (f *foreground) observe(at Instant, took time.Duration, running bool) {
+// occasion is when a command was measured.
+type occasion int
+
+const (
+	ordinary occasion = iota
+	oneCopy           // the command was a write to a volume with one good copy
+	copying           // a resync or an export was under way
+)
+
+// observe records the latency of one command.
+func (f *foreground) observe(at Instant, took time.Duration, when occasion) {
 	x := float64(took)
 	if f.now == 0 || at-f.heard > foreQuiet {
 		f.now = x
 	}
 	f.now += (x - f.now) / 4
 	f.heard, f.fresh = at, true
-	switch {
-	case running:
-	case f.usual == 0:
-		f.usual = x
-	default:
-		f.usual += (x - f.usual) / 64
+	if when != copying {
+		f.usual = slowMean(f.usual, x)
 	}
+	if when == ordinary {
+		f.mirrored = slowMean(f.mirrored, x)
+	}
+}
+
+// slowMean adds x to a moving average, which is 0 at first.
+func slowMean(mean, x float64) float64 {
+	if mean == 0 {
+		return x
+	}
+	return mean + (x-mean)/64
 }
 
 // strain is how a resync is felt by initiators. The greater of reads and writes counts.
@@ -86,7 +105,7 @@ const (
 func (f *foreground) judge(at Instant, bearable time.Duration) strain {
 	fresh := f.fresh
 	f.fresh = false
-	most := max(f.unfelt(), float64(bearable))
+	most := max(f.unfelt()*f.mirrorCost(), float64(bearable))
 	switch {
 	case !f.working(at):
 		return strainNone
@@ -101,6 +120,19 @@ func (f *foreground) judge(at Instant, bearable time.Duration) strain {
 // unfelt returns the longest latency that is not blamed on a resync.
 func (f *foreground) unfelt() float64 { return max(foreTimes*cmp.Or(f.usual, foreUnknown), foreMin) }
 
+// mirrorCost returns how many times as long as now commands will take when the resync is over. While a replica is away
+// writes are faster, and no limit of the resync brings that speed back: the replica takes the live stream. The load may
+// have changed since the last mirrored write, hence the bounds.
+func (f *foreground) mirrorCost() float64 {
+	switch {
+	case f.usual == 0:
+		return 1
+	case f.mirrored == 0:
+		return mirrorTimes
+	}
+	return min(max(f.mirrored/f.usual, 1), mirrorTimes)
+}
+
 func (f *foreground) working(at Instant) bool { return f.heard != 0 && at-f.heard < foreQuiet }
 
 func (f *foreground) felt(at Instant) bool { return f.working(at) && f.now > f.unfelt() }
@@ -110,6 +142,13 @@ func (t *throttle) working(at Instant) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.read.working(at) || t.write.working(at)
+}
+
+// usualWrite returns how long writes take without a resync; 0: not known.
+func (t *throttle) usualWrite() time.Duration {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return time.Duration(t.write.usual)
 }
 
 // felt returns true if initiators are at work, and take much longer than without a resync. It never does if the
@@ -144,6 +183,7 @@ func (t *throttle) judge(at Instant, lone bool) {
 	}
 	achieved := t.sent / time.Duration(at-t.judged).Seconds()
 	t.judged, t.sent = at, 0
+	t.mean += (achieved - t.mean) / 3
 	var bearable time.Duration
 	if lone {
 		bearable = time.Duration(t.bearable.Load())
@@ -158,7 +198,7 @@ func (t *throttle) judge(at Instant, lone bool) {
 	case strainTooMuch:
 		// A resync that sends less than the floor is not the cause: a replica that has just started answers slowly.
 		if t.rate > 0 || achieved > ResyncFloor {
-			t.rate = max(cmp.Or(t.rate, achieved)*0.75, ResyncFloor)
+			t.rate = max(cmp.Or(t.rate, max(achieved, t.mean))*0.75, ResyncFloor)
 		}
 	}
 }
@@ -167,7 +207,7 @@ func (t *throttle) judge(at Instant, lone bool) {
 // at the floor, and the next one would begin there.
 func (t *throttle) rest(at Instant) {
 	t.mu.Lock()
-	t.rate, t.judged, t.sent = 0, at, 0
+	t.rate, t.judged, t.sent, t.mean = 0, at, 0, 0
 	t.mu.Unlock()
 }
 

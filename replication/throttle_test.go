@@ -23,7 +23,7 @@ func drive(t *throttle, at *Instant, d time.Duration, link float64, latency func
 		}
 		if *at%Instant(100*time.Millisecond) == 0 && latency != nil {
 			t.mu.Lock()
-			t.write.observe(*at, latency(last), true)
+			t.write.observe(*at, latency(last), copying)
 			t.mu.Unlock()
 		}
 		t.judge(*at, t.bearable.Load() > 0)
@@ -50,7 +50,7 @@ func TestThrottle(t *testing.T) {
 	th.mu.Lock()
 	for range 100 {
 		at += second / 10
-		th.write.observe(at, 2*time.Millisecond, false)
+		th.write.observe(at, 2*time.Millisecond, ordinary)
 	}
 	th.mu.Unlock()
 	// A device on which every 50 MiB/s of resync make a write 1 ms slower.
@@ -107,6 +107,55 @@ func TestThrottleRecovers(t *testing.T) {
 	}
 }
 
+// Hosts with long queues wait twice as long as soon as a returning replica takes the stream. That is not the fault of
+// the resync, which must not fall to the floor for it (Y6).
+func TestThrottleExpectsMirror(t *testing.T) {
+	const link, alone = float64(100 << 20), 40 * time.Millisecond
+	for _, c := range []struct {
+		name             string
+		mirrored, beside time.Duration // latency before the absence, and beside the resync
+		limited          bool
+	}{
+		{"as before the absence", 2 * alone, 3 * alone, false},
+		{"much longer", 2 * alone, 4 * alone, true},
+		{"the mirror costs nothing", alone, 2 * alone, true},
+		{"a new owner", 0, 3 * alone, false},
+		{"the load has fallen", 10 * alone, 4 * alone, true},
+		{"the load has risen", alone / 10, 3 * alone / 2, false},
+	} {
+		at := 100 * second
+		th := &throttle{}
+		th.bearable.Store(int64(BearableLatency))
+		if c.mirrored > 0 {
+			th.write.observe(at, c.mirrored, ordinary)
+		}
+		for range 1000 {
+			th.write.observe(at, alone, oneCopy)
+		}
+		th.rest(at)
+		drive(th, &at, 10*time.Second, link, func(float64) time.Duration { return c.beside })
+		if limited := th.rate > 0; limited != c.limited {
+			t.Errorf("%s: the limit is %.0f MiB/s", c.name, th.rate/(1<<20))
+		}
+	}
+}
+
+// The first limit follows the rate of the last second, not that of a gap between two bursts.
+func TestThrottleBursts(t *testing.T) {
+	at := 100 * second
+	th := &throttle{judged: at}
+	th.write.observe(at, time.Millisecond, ordinary)
+	for i, mib := range []int{10, 10, 10, 10, 10, 3} {
+		at += judgeEvery
+		th.charge(mib << 20)
+		th.write.observe(at, time.Millisecond+time.Duration(i/5)*time.Second, copying)
+		th.judge(at, false)
+	}
+	if th.rate < 2*ResyncFloor || 40<<20 < th.rate {
+		t.Errorf("the limit is %.0f MiB/s after 50, and 15 for a moment", th.rate/(1<<20))
+	}
+}
+
 // The limit of a resync ends with it, however busy hosts are.
 func TestLimitEndsWithResync(t *testing.T) {
 	var n Node
@@ -159,8 +208,8 @@ func TestTakeOffIsGentle(t *testing.T) {
 		began := time.Now()
 		n := &Node{cfg: Config{Clock: func() Instant { return second + Instant(time.Since(began)) }}}
 		n.SetResyncLatency(BearableLatency)
-		n.throttle.write.observe(second, time.Millisecond, false)
-		n.throttle.write.observe(second, 10*time.Millisecond, true)
+		n.throttle.write.observe(second, time.Millisecond, ordinary)
+		n.throttle.write.observe(second, 10*time.Millisecond, copying)
 		s := &resync{v: &Volume{node: n}, gate: make(chan struct{}, 1)}
 		s.ctx, s.schedule = t.Context(), schedule{second, second + Instant(gentle)}
 		for chunk := range parallelChunks {
@@ -201,7 +250,7 @@ func TestPlaces(t *testing.T) {
 		n.SetResyncLatency(BearableLatency)
 		for f, took := range map[*foreground]time.Duration{&n.throttle.read: c.read, &n.throttle.write: c.write} {
 			if f.usual = float64(time.Millisecond); took > 0 {
-				f.observe(c.at, took, true)
+				f.observe(c.at, took, copying)
 			}
 		}
 		s := newResync(&Volume{node: n}, 2, &link.Link{}, 1)
@@ -217,6 +266,19 @@ func TestPlaces(t *testing.T) {
 	}
 }
 
+// TestPlacesBesideQueues (Y6): the longer writes usually wait, the more chunks wait with them.
+func TestPlacesBesideQueues(t *testing.T) {
+	for usual, want := range map[time.Duration]int32{
+		time.Millisecond: parallelChunks, 10 * chunkWait: 10, time.Minute: sentChunks,
+	} {
+		n := &Node{}
+		n.throttle.write.observe(second, usual, oneCopy)
+		if got := newResync(&Volume{node: n}, 2, &link.Link{}, 1).places(second); got != want {
+			t.Errorf("writes take %v: %d chunks at a time, want %d", usual, got, want)
+		}
+	}
+}
+
 // The latency that an export causes does not become the usual one: the export would never give way again.
 func TestThrottleExport(t *testing.T) {
 	at := second
@@ -226,7 +288,7 @@ func TestThrottleExport(t *testing.T) {
 			if at += second / 100; export == 1 {
 				n.throttle.exporting(at)
 			}
-			n.sampled(false, time.Duration(1+50*export)*time.Millisecond)
+			n.sampled(&n.throttle.write, at.After(-time.Duration(1+50*export)*time.Millisecond), ordinary)
 		}
 	}
 	if n.throttle.write.judge(at, 0) != strainTooMuch {
@@ -243,7 +305,7 @@ func TestThrottleWorking(t *testing.T) {
 	}
 	for _, f := range []*foreground{&th.read, &th.write} {
 		at += Instant(time.Minute)
-		f.observe(at, time.Millisecond, true)
+		f.observe(at, time.Millisecond, copying)
 		if !th.working(at+foreQuiet-1) || th.working(at+foreQuiet) {
 			t.Error("quiet at the wrong time")
 		}

@@ -14,8 +14,13 @@ import (
 	"github.com/twinsan/twinsan/tests/lab"
 )
 
-// The names of absenceTable, largeAbsenceTable and manyAbsenceTable.
-const absenceRows, largeAbsenceRows, manyAbsenceRows = "absence", "absence-large", "absence-many"
+// The names of absenceTable and its variants.
+const (
+	absenceRows      = "absence"
+	largeAbsenceRows = "absence-large"
+	manyAbsenceRows  = "absence-many"
+	deepAbsenceRows  = "absence-deep"
+)
 
 // hosts says when hosts write 4 KiB at random during an absence.
 type hosts string
@@ -28,14 +33,21 @@ const (
 
 // writers are hosts that write 4 KiB at random.
 type writers struct {
-	mib   int64 // to the first ones of each volume
-	depth int   // of each volume
-	luns  []int
-	flags []string // more, for the load generator
+	mib      int64 // to the first ones of each volume
+	depth    int   // of each session
+	luns     []int
+	sessions int      // for each volume; 0: one
+	flags    []string // more, for the load generator
 }
 
 func (b *bench) absenceTable(ctx context.Context) (string, error) {
 	return b.absences(ctx, writers{mib: b.sizeMiB, depth: 32, luns: []int{b.volume.LUN}})
+}
+
+// deepAbsenceTable is absenceTable for many hosts with long queues, whose writes take longer than resync-latency anyway.
+func (b *bench) deepAbsenceTable(ctx context.Context) (string, error) {
+	const sessions, depth = 32, 64
+	return b.absences(ctx, writers{mib: b.sizeMiB, depth: depth, luns: []int{b.volume.LUN}, sessions: sessions})
 }
 
 // largeAbsenceTable is absenceTable for the volume of sizeTable, whose metadata may not fit the RAM.
@@ -71,7 +83,7 @@ func (b *bench) manyAbsenceTable(ctx context.Context) (string, error) {
 // start lets them write through a node.
 func (w writers) start(ctx context.Context, b *bench, node string) (*lab.Load, error) {
 	args := append([]string{"--rw", "randwrite", "--iodepth", fmt.Sprint(w.depth), "--ramp", "0", "--runtime", "3600",
-		"--size", fmt.Sprint(w.mib << 20)}, w.flags...)
+		"--size", fmt.Sprint(w.mib << 20), "--sessions", fmt.Sprint(max(w.sessions, 1))}, w.flags...)
 	for _, lun := range w.luns {
 		args = append(args, b.cluster.URL(node, lun))
 	}
@@ -85,7 +97,7 @@ func (b *bench) absences(ctx context.Context, load writers) (string, error) {
 	fmt.Fprintf(&t, "\nA node that was killed comes back; 4K random writes to %d x %d MiB, %d in flight\n\n"+
 		"| away | hosts | missed MiB | portals open after | in sync after | writes/s before | "+
 		"writes/s meanwhile | status said, of the time left |\n|--:|---|--:|--:|--:|--:|--:|--:|\n",
-		len(load.luns), load.mib, len(load.luns)*load.depth)
+		len(load.luns), load.mib, len(load.luns)*max(load.sessions, 1)*load.depth)
 	for _, away := range strings.Split(b.away, ",") {
 		d, err := time.ParseDuration(away)
 		if err != nil {

@@ -19,6 +19,7 @@
 //	go run ./tests/bench -rows sizes        random writes over 1 to 64 GiB, and starts after them
 //	go run ./tests/bench -rows absence-large  the rows of "absence" for the volume of "sizes"
 //	go run ./tests/bench -rows absence-many   the same for many volumes
+//	go run ./tests/bench -rows absence-deep   the same for hosts with long queues
 //	go run ./tests/bench -rows aged         pools after long use, with little RAM for metadata and enough
 //	go run ./tests/bench -rows parts        what disk and loopback take by themselves
 //	go run ./tests/bench -rows trace        commits, sleeps and system calls of writes (root, perf)
@@ -199,6 +200,7 @@ func (b *bench) tables() []table {
 		{b.rows == absenceRows, b.absenceTable},
 		{b.rows == largeAbsenceRows, b.largeAbsenceTable},
 		{b.rows == manyAbsenceRows, b.manyAbsenceTable},
+		{b.rows == deepAbsenceRows, b.deepAbsenceTable},
 		{b.rows == sizeRows, b.sizeTable},
 		{b.rows == agedRows, b.agedTable},
 	}
