@@ -12,6 +12,10 @@ var perBlock = map[string]bool{
 	"store-metadata-lost": true, "block-repaired": true, "metadata-repaired": true,
 }
 
+// perVolume are the codes of notices that come for each volume when a node returns. They leave half of the journal's
+// queue to other events.
+var perVolume = map[string]bool{"resync-started": true, "resync-done": true}
+
 // Of each code in perBlock, floodMost events are recorded in a floodWindow. The others are counted.
 const floodMost, floodWindow = 10, time.Minute
 

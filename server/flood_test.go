@@ -37,7 +37,7 @@ func TestFloodOfEvents(t *testing.T) {
 	})
 }
 
-// TestManyNotices: the resyncs of hundreds of volumes do not crowd a warning out.
+// TestManyNotices: the resyncs of hundreds of volumes do not crowd another event out.
 func TestManyNotices(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var last string
@@ -49,9 +49,9 @@ func TestManyNotices(t *testing.T) {
 		for range 2 * journalLength {
 			j.report(slog.LevelInfo, "resync-done", "a volume")
 		}
-		j.report(slog.LevelWarn, "device-slow", "the disk")
+		j.report(slog.LevelInfo, "device-repaired", "the disk")
 		time.Sleep(time.Minute)
-		if j.close(); last != "device-slow" {
+		if j.close(); last != "device-repaired" {
 			t.Errorf("the last event is %s", last)
 		}
 	})

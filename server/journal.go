@@ -86,8 +86,8 @@ func (j *journal) record(level slog.Level, code, text string, numbers bool) {
 	case level >= slog.LevelWarn:
 		severity = cluster.Warning
 	}
-	if severity == cluster.Info && len(j.queue) >= journalLength/2 {
-		return // a node that returns makes some for each volume, and warnings must find room
+	if perVolume[code] && len(j.queue) >= journalLength/2 {
+		return
 	}
 	select {
 	case j.queue <- fact{severity, code, text, numbers}:

@@ -66,7 +66,7 @@ func (c *console) overview(ctx context.Context, _ string) (any, []form, error) {
 
 // lastEvents returns the n newest events, the newest first.
 func (c *console) lastEvents(ctx context.Context, n int) ([]*v1.Event, error) {
-	// The cluster keeps some thousand events, numbered without gaps.
+	// The cluster keeps the newest thousand events, numbered without gaps.
 	newest := c.newestEvent.Load()
 	list, err := c.eventsAfter(ctx, newest-min(uint64(n), newest))
 	if err == nil && len(list) < n && uint64(len(list)) < newest {

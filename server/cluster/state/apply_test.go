@@ -188,7 +188,8 @@ func checkState(t testing.TB, s *State) {
 		}
 	}
 	for i, e := range s.Events {
-		if i > 0 && e.Number != s.Events[i-1].Number+1 {
+		if i > 0 && e.Number <= s.Events[i-1].Number ||
+			len(s.Events)-i < min(keepEvents, len(s.Events)) && e.Number != s.Events[i-1].Number+1 {
 			t.Errorf("event %d after %d", e.Number, s.Events[i-1].Number)
 		}
 	}
@@ -705,25 +706,6 @@ func TestSnapshotRefused(t *testing.T) {
 		if _, err := Unmarshal(good[:n]); err == nil {
 			t.Errorf("snapshot of %d bytes is taken", n)
 		}
-	}
-}
-
-func TestEventsAfter(t *testing.T) {
-	b := newBench(t)
-	for i := range 3 * keepEvents {
-		b.do(&AddEvent{Info, "test", fmt.Sprint(i)})
-	}
-	s := b.m.State
-	last := s.Events[len(s.Events)-1].Number
-	for _, n := range []uint64{0, s.Events[0].Number - 1, s.Events[0].Number, last - 1, last, last + 5} {
-		got := s.EventsAfter(n)
-		want := slices.DeleteFunc(slices.Clone(s.Events), func(e Event) bool { return e.Number <= n })
-		if !slices.Equal(got, want) {
-			t.Errorf("after %d: %d events, want %d", n, len(got), len(want))
-		}
-	}
-	if len(new(State).EventsAfter(0)) != 0 {
-		t.Error("events of an empty state")
 	}
 }
 

@@ -26,7 +26,7 @@ func (e *edit) event(sev Severity, code, format string, args ...any) {
 	}
 	e.s.Events = append(e.s.Events, Event{e.s.nextEvent, e.env.Now, sev, code, text, e.env.By, e.env.Caller})
 	if len(e.s.Events) >= 2*keepEvents {
-		e.s.Events = slices.Clone(e.s.Events[keepEvents:])
+		e.cutEvents()
 	}
 }
 

@@ -28,6 +28,15 @@ func (s *State) LastGoodCopies(node replication.NodeID) (list []*Volume) {
 	return list
 }
 
+// tellsOfDevices says whether lacksBlocks needs an event.
+func (s *State) tellsOfDevices(e *Event) bool {
+	if e.Code != EventDeviceLost && e.Code != EventDeviceRepaired {
+		return false
+	}
+	node := s.Node(e.Node)
+	return node != nil && !e.Time.Before(node.Started)
+}
+
 // lacksBlocks says whether a node still fetches the blocks of a lost device, by its events since it has started.
 func (s *State) lacksBlocks(node *Node) bool {
 	lost := 0

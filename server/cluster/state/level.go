@@ -26,10 +26,11 @@ import "fmt"
 //	   volumes that are replicated there; backups; receivers of alerts are changed in place. Resyncs that send the
 //	   blocks which a replica has missed (Y11)
 //	12 pools in which copies of a map's leaf share their references (root version 6)
+//	13 rare events outlast frequent ones, so the older events have gaps
 const (
 	// FeatureLevel is the highest level that this program knows. A node refuses to
 	// run in a cluster of a higher one.
-	FeatureLevel = 12
+	FeatureLevel = 13
 	// levelReplicas is the level of everything in encoding 3.
 	levelReplicas = 2
 	// levelResync is the level of everything in encoding 4.
@@ -61,6 +62,8 @@ const (
 	LevelMissed = 11
 	// LevelFamilies is the first level at which nodes write pools of root version 6.
 	LevelFamilies = 12
+	// levelRareEvents is the first level at which the list of events has gaps. Older programs find an event by its place.
+	levelRareEvents = 13
 )
 
 // levelAccounts is the level of SetAccount and RemoveAccount.

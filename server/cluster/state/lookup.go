@@ -118,21 +118,6 @@ func (s *State) HostOf(initiator string) *Host {
 	return nil
 }
 
-// EventsAfter returns the kept events with numbers above n.
-func (s *State) EventsAfter(n uint64) []Event {
-	if len(s.Events) == 0 {
-		return nil
-	}
-	first := s.Events[0].Number
-	if n < first {
-		return s.Events
-	}
-	if n-first+1 >= uint64(len(s.Events)) {
-		return nil
-	}
-	return s.Events[n-first+1:]
-}
-
 // Operation returns an operation by its number, or nil.
 func (s *State) Operation(id uint64) *Operation {
 	for _, o := range s.Operations {

@@ -20,7 +20,7 @@ type State struct {
 	Nodes   []*Node
 	Volumes []*Volume // deleted ones too
 	Hosts   []*Host
-	// Events, oldest first; numbers without gaps.
+	// Events, oldest first. The newest keepEvents have numbers without gaps.
 	Events    []Event
 	Discovery Discovery
 	Snapshots []*Snapshot // in the order of ids

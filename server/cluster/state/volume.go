@@ -19,9 +19,6 @@ const (
 	maxVolumes = 1024
 	maxHosts   = 1024
 	maxTokens  = 64
-	// keepEvents is how many events are kept. The list grows to twice that number and is then cut back, so that adding
-	// an event does not copy the others.
-	keepEvents = 1000
 	// keepRequests is how many answers are remembered, to recognise repeated commands. A command is repeated only until
 	// the deadline of its caller, for some seconds. No control plane takes this many commands in that time.
 	keepRequests = 2048
