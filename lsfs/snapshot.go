@@ -36,6 +36,12 @@ func (n *Snapshot) Fingerprints(ctx context.Context, start vol.BlockNo, dst []de
 	return n.content.Fingerprints(ctx, start, dst)
 }
 
+// ByPlace is Volume.ByPlace.
+func (n *Snapshot) ByPlace(blocks []vol.BlockNo) { n.content.ByPlace(blocks) }
+
+// Expect is Volume.Expect.
+func (n *Snapshot) Expect(blocks []vol.BlockNo) { n.content.Expect(blocks) }
+
 // Extents is Volume.Extents.
 func (n *Snapshot) Extents(ctx context.Context, start, end vol.BlockNo, dst []Extent) ([]Extent, error) {
 	return n.content.Extents(ctx, start, end, dst)

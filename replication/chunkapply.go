@@ -54,6 +54,7 @@ func (f *filling) apply(ctx context.Context, c chunked, blocks uint64, target vo
 // chunked is the target of a chunk: a copy, or a snapshot that is being forged.
 type chunked interface {
 	fingerprinted
+	Expect(blocks []vol.BlockNo)
 	ChunkVersions(ctx context.Context, first uint32, dst []vol.Seq) error
 	PinAt(block vol.BlockNo, fp *dedup.Fingerprint) (lsfs.BID, bool)
 }

@@ -38,11 +38,34 @@ type chunkRoom struct {
 // A sync.Pool, so that the garbage collector frees the buffers between resyncs.
 var chunkRooms = sync.Pool{New: func() any { return &chunkRoom{buf: make([]byte, wire.ChunkBlocks*blockSize)} }}
 
+// origin is what blocks are copied from: the owner's copy, or a snapshot that the replica is forging.
+type origin struct {
+	source   chunkSource
+	snapshot vol.ID  // 0: the copy
+	point    vol.Seq // of the snapshot
+}
+
+// method chooses between the method for a copy and that for a snapshot.
+func (o *origin) method(copied, forged wire.Method) wire.Method {
+	if o.snapshot != 0 {
+		return forged
+	}
+	return copied
+}
+
+// begin starts the meta part of a call in buf, with room for a header before it.
+func (o *origin) begin(buf []byte) []byte {
+	m := wire.Begin(buf[:0])
+	if o.snapshot != 0 {
+		m = binary.LittleEndian.AppendUint64(m, uint64(o.snapshot))
+	}
+	return m
+}
+
 // chunkJob is the copying of one chunk.
 type chunkJob struct {
-	s          *resync
-	source     chunkSource
-	snapshot   uint64 // the snapshot being forged; 0: the copy itself
+	s *resync
+	origin
 	start, end vol.BlockNo
 	room       *chunkRoom
 	sc         wire.SyncChunk
@@ -58,13 +81,21 @@ func (s *resync) copyChunk(c Copy, chunk uint32, locked bool) error {
 		}
 		defer s.flying.Add(-1)
 	}
-	return s.carry(&chunkJob{s: s, source: c, start: start, end: end, sc: wire.SyncChunk{Chunk: chunk}}, locked)
+	return s.carry(&chunkJob{s: s, origin: origin{source: c}, start: start, end: end,
+		sc: wire.SyncChunk{Chunk: chunk}}, locked)
 }
 
-// copySnapshotChunk makes one chunk of the snapshot that the replica is forging equal to that of x.
-func (s *resync) copySnapshotChunk(x SnapshotCopy, chunk uint32) error {
+// copySnapshotChunk makes one chunk of the snapshot that the replica is forging equal to that of x. live: hosts
+// are served, and it gives way to them.
+func (s *resync) copySnapshotChunk(x SnapshotCopy, chunk uint32, live bool) error {
 	start, end := chunkRange(chunk, x.Blocks())
-	return s.carry(&chunkJob{s: s, source: x, snapshot: uint64(x.ID()), start: start, end: end,
+	if live {
+		if err := s.takeOff(); err != nil {
+			return err
+		}
+		defer s.flying.Add(-1)
+	}
+	return s.carry(&chunkJob{s: s, origin: origin{source: x, snapshot: x.ID()}, start: start, end: end,
 		sc: wire.SyncChunk{Chunk: chunk}}, false)
 }
 
@@ -255,19 +286,8 @@ func (j *chunkJob) current() bool {
 	return true
 }
 
-func (j *chunkJob) method(copied, forged wire.Method) wire.Method {
-	if j.snapshot != 0 {
-		return forged
-	}
-	return copied
-}
-
 // meta encodes the meta part of both calls, with room for a header before it.
 func (j *chunkJob) meta() []byte {
-	m := wire.Begin(j.room.head[:0])
-	if j.snapshot != 0 {
-		m = binary.LittleEndian.AppendUint64(m, j.snapshot)
-	}
-	j.room.head = wire.AppendSyncChunk(m, &j.sc)
+	j.room.head = wire.AppendSyncChunk(j.begin(j.room.head), &j.sc)
 	return j.room.head
 }

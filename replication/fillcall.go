@@ -79,7 +79,8 @@ func (f *filling) serve(l *link.Link, h wire.Header, meta, data []byte, b *link.
 // in the same attempt.
 func changesReplica(m wire.Method) bool {
 	switch m {
-	case wire.SyncApply, wire.MissedApply, wire.SyncEnd, wire.SnapDrop, wire.SnapForge, wire.SnapApply, wire.SnapSeal:
+	case wire.SyncApply, wire.MissedApply, wire.SyncEnd, wire.SnapDrop, wire.SnapForge, wire.SnapApply,
+		wire.SnapMissedApply, wire.SnapSeal:
 		return true
 	}
 	return false

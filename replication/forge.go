@@ -60,9 +60,17 @@ func (f *filling) serveSnapshots(ctx context.Context, method wire.Method, meta,
 	if err != nil {
 		return nil, nil, err
 	}
-	if method == wire.SnapCompare {
+	switch method {
+	case wire.SnapCompare:
 		out, _, err = f.compareChunk(ctx, x, x.Blocks(), meta)
-	} else {
+	case wire.SnapMissedCompare:
+		var unread bool
+		if out, unread, err = f.comparePlaces(ctx, x, meta); unread {
+			err = link.ErrAgain // the owner compares whole chunks
+		}
+	case wire.SnapMissedApply:
+		err = f.forgePlaces(ctx, x, meta, data)
+	default:
 		out, err = f.apply(ctx, x, x.Blocks(), id, true, meta, data)
 	}
 	return out, nil, err

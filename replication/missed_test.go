@@ -131,6 +131,7 @@ func (b *bench) listing(size uint64) (nodes []*testNode, start func(id NodeID, f
 	start = func(id NodeID, fresh bool) {
 		nodes[id] = b.startOn(id, paths[id], fresh)
 		nodes[id].SendMissed()
+		nodes[id].ForgeMissed()
 	}
 	start(1, true)
 	start(2, true)

@@ -20,11 +20,11 @@ import (
 // parcel has up to 256 blocks that a replica missed, on their way to it (Y11). No range is locked: the replica
 // leaves out what the live stream has brought meanwhile.
 type parcel struct {
-	s      *resync
-	c      Copy
+	s *resync
+	origin
 	blocks []vol.BlockNo // ascending
 	room   *chunkRoom
-	sc     wire.SyncChunk // has no chunk and no version
+	sc     wire.SyncChunk // has no chunk; only that of a snapshot has a version
 }
 
 // SendMissed lets resyncs send replicas the blocks that they missed. It is called once all nodes know such
@@ -101,13 +101,13 @@ const orderedBlocks = 1 << 20
 // sendMissed sends the listed blocks in the order in which they are stored: hosts wrote them one after the other, so
 // one read brings a whole parcel, wherever its blocks are in the volume. It returns the chunks that have to be compared
 // too, because a block in them cannot be read, or cannot be sent in this way.
-func (s *resync) sendMissed(c Copy, list []chunkBlocks) (again []uint32, err error) {
+func (s *resync) sendMissed(from origin, list []chunkBlocks) (again []uint32, err error) {
 	g, ctx := errgroup.WithContext(s.ctx)
 	g.SetLimit(sentChunks)
 	var mu sync.Mutex
 	send := func(blocks []vol.BlockNo) {
 		g.Go(func() error {
-			unsent, err := s.sendOrName(c, blocks)
+			unsent, err := s.sendOrName(from, blocks)
 			mu.Lock()
 			again = append(again, unsent...)
 			mu.Unlock()
@@ -121,7 +121,7 @@ func (s *resync) sendMissed(c Copy, list []chunkBlocks) (again []uint32, err err
 			blocks = list[0].blocks.list(list[0].chunk, blocks)
 			list = list[1:]
 		}
-		c.ByPlace(blocks)
+		from.source.ByPlace(blocks)
 		for part := range slices.Chunk(blocks, wire.ChunkBlocks) {
 			if ctx.Err() != nil {
 				break
@@ -137,8 +137,8 @@ func (s *resync) sendMissed(c Copy, list []chunkBlocks) (again []uint32, err err
 
 // sendOrName sends blocks as a parcel, or names their chunks if they have to be compared instead. If the owner cannot
 // read all of the blocks, only the chunks with unreadable ones are compared.
-func (s *resync) sendOrName(c Copy, blocks []vol.BlockNo) (again []uint32, err error) {
-	err = s.sendParcel(&parcel{s: s, c: c, blocks: blocks})
+func (s *resync) sendOrName(from origin, blocks []vol.BlockNo) (again []uint32, err error) {
+	err = s.sendParcel(&parcel{s: s, origin: from, blocks: blocks, sc: wire.SyncChunk{Version: from.point}})
 	unread := errors.As(err, new(*badBlock)) || damaged(err)
 	if !unread && !errors.Is(err, link.ErrAgain) {
 		return nil, err
@@ -150,7 +150,7 @@ func (s *resync) sendOrName(c Copy, blocks []vol.BlockNo) (again []uint32, err e
 		}
 		named := []uint32{uint32(chunk)}
 		if unread && j-i < len(blocks) {
-			if named, err = s.sendOrName(c, blocks[i:j]); err != nil {
+			if named, err = s.sendOrName(from, blocks[i:j]); err != nil {
 				return nil, err
 			}
 		}
@@ -169,18 +169,18 @@ func (s *resync) sendParcel(p *parcel) error {
 	s.v.node.throttle.charge(chunkCost)
 	p.room = chunkRooms.Get().(*chunkRoom)
 	p.sc.Fingerprints = p.room.fps[:len(p.blocks)]
-	p.c.Expect(p.blocks)
+	p.source.Expect(p.blocks)
 	for i := 0; i < len(p.blocks); {
 		j := i + 1
 		for j < len(p.blocks) && p.blocks[j] == p.blocks[j-1]+1 {
 			j++
 		}
-		if err := p.c.Fingerprints(s.ctx, p.blocks[i], p.sc.Fingerprints[i:j]); err != nil {
+		if err := p.source.Fingerprints(s.ctx, p.blocks[i], p.sc.Fingerprints[i:j]); err != nil {
 			return err
 		}
 		i = j
 	}
-	rep, err := s.call(wire.MissedCompare, p.meta()[wire.HeaderLen:], nil)
+	rep, err := s.call(p.method(wire.MissedCompare, wire.SnapMissedCompare), p.meta()[wire.HeaderLen:], nil)
 	if err != nil {
 		return err
 	}
@@ -223,7 +223,7 @@ func (p *parcel) send() error {
 		if end == k {
 			return fmt.Errorf("%w: index %d", wire.ErrFrame, index[k])
 		}
-		if err := s.readIntact(p.c, start, within, blocks[k:end], r.buf[k*blockSize:]); err != nil {
+		if err := s.readIntact(p.source, start, within, blocks[k:end], r.buf[k*blockSize:]); err != nil {
 			return err
 		}
 		k = end
@@ -243,12 +243,12 @@ func (p *parcel) send() error {
 	s.v.node.throttle.total.Add(int64(n))
 	s.v.node.throttle.charge(n)
 	h := wire.Header{Volume: uint64(s.v.id), Epoch: uint64(s.epoch)}
-	_, err := s.link.CallBulk(h, wire.MissedApply, p.meta(), r.buf[:n], s.ctx.Done())
+	_, err := s.link.CallBulk(h, p.method(wire.MissedApply, wire.SnapMissedApply), p.meta(), r.buf[:n], s.ctx.Done())
 	return err
 }
 
 // meta encodes the meta part of both calls, with room for a header before it.
 func (p *parcel) meta() []byte {
-	p.room.head = wire.AppendSyncChunk(wire.AppendPlaces(wire.Begin(p.room.head[:0]), p.blocks), &p.sc)
+	p.room.head = wire.AppendSyncChunk(wire.AppendPlaces(p.begin(p.room.head), p.blocks), &p.sc)
 	return p.room.head
 }

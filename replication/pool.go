@@ -132,6 +132,8 @@ type SnapshotCopy interface {
 	// These methods are as in Copy, for the content of the snapshot.
 	Fingerprints(ctx context.Context, start vol.BlockNo, dst []dedup.Fingerprint) error
 	ReadChosen(ctx context.Context, start vol.BlockNo, index []uint32, dst []dedup.Block, buf []byte) error
+	ByPlace(blocks []vol.BlockNo)
+	Expect(blocks []vol.BlockNo)
 	ChangedChunks(ctx context.Context, since vol.Seq) ([]uint32, error)
 	ChunkVersions(ctx context.Context, first uint32, dst []vol.Seq) error
 	Repair(ctx context.Context, block vol.BlockNo, intact dedup.Block) error
@@ -201,6 +203,8 @@ func (p localPool) CreateCopyFrom(ctx context.Context, id vol.ID, blocks uint64,
 type chunkSource interface {
 	Fingerprints(ctx context.Context, start vol.BlockNo, dst []dedup.Fingerprint) error
 	ReadChosen(ctx context.Context, start vol.BlockNo, index []uint32, dst []dedup.Block, buf []byte) error
+	ByPlace(blocks []vol.BlockNo)
+	Expect(blocks []vol.BlockNo)
 	ChunkVersions(ctx context.Context, first uint32, dst []vol.Seq) error
 	Repair(ctx context.Context, block vol.BlockNo, intact dedup.Block) error
 	RepairChosen(ctx context.Context, start vol.BlockNo, index []uint32, donor lsfs.Donor) (replaced int, err error)

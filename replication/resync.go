@@ -172,7 +172,7 @@ func (s *resync) whole(r Replica) error {
 			fmt.Sprintf("volume %d: node %d is filled from operation %d on: %d MiB to compare, %d MiB that it missed",
 				v.id, s.peer, from.Seq, len(chunks), s.total.Load()>>20))
 	}
-	again, err := s.sendMissed(c, missed)
+	again, err := s.sendMissed(origin{source: c}, missed)
 	if err != nil {
 		return err
 	}

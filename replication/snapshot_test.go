@@ -830,15 +830,15 @@ func TestGivenUpWhileForged(t *testing.T) {
 	s := newResync(v, 2, a.linkTo(2), v.Status().Epoch)
 	s.ctx, s.cancel = context.WithCancel(t.Context())
 	defer s.cancel()
-	x := a.pool.Snapshot(77)
-	if err := s.begin(x, 1); err != nil {
+	f := &forgery{s: s, x: a.pool.Snapshot(77)}
+	if err := f.begin(1); err != nil {
 		t.Fatal(err)
 	}
 	s.cancel()
 	if err := s.copyChunks(v.localCopy(), []uint32{0}, true); err == nil {
 		t.Error("chunks that were not sent count as copied")
 	}
-	if err := s.fill(x, []uint32{0}); err == nil {
+	if err := f.fill(&difference{chunks: []uint32{0}}); err == nil {
 		t.Error("a snapshot of which nothing was sent counts as whole")
 	}
 	time.Sleep(100 * time.Millisecond) // in which the replica could hear that it is whole

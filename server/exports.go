@@ -53,6 +53,9 @@ func (n *Node) onChange(s *cluster.State) {
 	if s.Cluster.FeatureLevel >= cluster.LevelMissed {
 		parts.replication.SendMissed()
 	}
+	if s.Cluster.FeatureLevel >= cluster.LevelForged {
+		parts.replication.ForgeMissed()
+	}
 	if s.Cluster.FeatureLevel >= cluster.LevelDoors {
 		parts.replication.OpenDoors()
 	}

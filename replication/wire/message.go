@@ -71,6 +71,10 @@ const (
 	// 11 and up.
 	MissedCompare Method = 22
 	MissedApply   Method = 23
+	// SnapMissedCompare and SnapMissedApply are the same for a snapshot that is being forged. Meta: its id, u64, then as
+	// above; the SyncChunk has the version that the chunks get. Only in clusters of feature level 13 and up.
+	SnapMissedCompare Method = 24
+	SnapMissedApply   Method = 25
 )
 
 // Status of a Reply, in the frame's Flags.

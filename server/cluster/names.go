@@ -62,6 +62,7 @@ const (
 	LevelGroups   = state.LevelGroups
 	LevelLost     = state.LevelLost
 	LevelMissed   = state.LevelMissed
+	LevelForged   = state.LevelForged
 	LevelDoors    = state.LevelDoors
 	LevelFamilies = state.LevelFamilies
 	LevelFilling  = state.LevelFilling

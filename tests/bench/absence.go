@@ -20,6 +20,7 @@ const (
 	largeAbsenceRows = "absence-large"
 	manyAbsenceRows  = "absence-many"
 	deepAbsenceRows  = "absence-deep"
+	snapAbsenceRows  = "absence-snapshot"
 )
 
 // hosts says when hosts write 4 KiB at random during an absence.
@@ -33,11 +34,12 @@ const (
 
 // writers are hosts that write 4 KiB at random.
 type writers struct {
-	mib      int64 // to the first ones of each volume
-	depth    int   // of each session
-	luns     []int
-	sessions int      // for each volume; 0: one
-	flags    []string // more, for the load generator
+	mib       int64 // to the first ones of each volume
+	depth     int   // of each session
+	luns      []int
+	sessions  int      // for each volume; 0: one
+	flags     []string // more, for the load generator
+	snapshots bool     // one is taken before they begin, and one in the middle of the absence
 }
 
 func (b *bench) absenceTable(ctx context.Context) (string, error) {
@@ -50,13 +52,14 @@ func (b *bench) deepAbsenceTable(ctx context.Context) (string, error) {
 	return b.absences(ctx, writers{mib: b.sizeMiB, depth: depth, luns: []int{b.volume.LUN}, sessions: sessions})
 }
 
-// largeAbsenceTable is absenceTable for the volume of sizeTable, whose metadata may not fit the RAM.
+// largeAbsenceTable is absenceTable for the volume of sizeTable, whose metadata may not fit the RAM. In the rows
+// snapAbsenceRows that volume has a snapshot, and the node misses another one.
 func (b *bench) largeAbsenceTable(ctx context.Context) (string, error) {
 	if err := b.setUpLarge(ctx); err != nil {
 		return "", err
 	}
 	return b.absences(ctx, writers{mib: b.largeGiB << 10, depth: 32, luns: []int{b.volume.LUN},
-		flags: []string{"--compress", sizeZeros}})
+		flags: []string{"--compress", sizeZeros}, snapshots: b.rows == snapAbsenceRows})
 }
 
 // manyAbsenceTable is absenceTable for a cluster with a volume for each virtual machine. Hosts write to 32 of them.
@@ -172,13 +175,30 @@ func (b *bench) absence(ctx context.Context, away time.Duration, h hosts, load w
 		}
 		return res.IOPS, nil
 	}
-	if err := b.quiet(ctx, other); err != nil {
+	var taken []string
+	snapshot := func() error {
+		if !load.snapshots {
+			return nil
+		}
+		taken = append(taken, fmt.Sprint("absence-", len(taken)))
+		_, err := b.cluster.CLI(ctx, "snapshot", "create", taken[len(taken)-1], "--volume", volumeName)
+		return err
+	}
+	defer func() {
+		for _, name := range taken {
+			_, failed := b.cluster.CLI(ctx, "snapshot", "delete", volumeName+"@"+name, "--yes")
+			err = errors.Join(err, failed)
+		}
+	}()
+	if err := errors.Join(b.quiet(ctx, other), snapshot()); err != nil {
 		return a, err
 	}
 	if a.before, err = during(func() error { return rest(ctx, b.runtime) }); err != nil {
 		return a, err
 	}
-	leave := func() error { return errors.Join(b.demo(ctx, "kill", other), rest(ctx, away)) }
+	leave := func() error {
+		return errors.Join(b.demo(ctx, "kill", other), rest(ctx, away/2), snapshot(), rest(ctx, away/2))
+	}
 	if h == hostsIdle {
 		err = leave()
 	} else {

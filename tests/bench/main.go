@@ -18,6 +18,7 @@
 //	go run ./tests/bench -rows policy       the policies of volumes beside each other
 //	go run ./tests/bench -rows sizes        random writes over 1 to 64 GiB, and starts after them
 //	go run ./tests/bench -rows absence-large  the rows of "absence" for the volume of "sizes"
+//	go run ./tests/bench -rows absence-snapshot  the same, and the node misses a snapshot
 //	go run ./tests/bench -rows absence-many   the same for many volumes
 //	go run ./tests/bench -rows absence-deep   the same for hosts with long queues
 //	go run ./tests/bench -rows aged         pools after long use, with little RAM for metadata and enough
@@ -198,7 +199,7 @@ func (b *bench) tables() []table {
 		{b.rows == partRows, b.partTable},
 		{b.rows == traceRows, b.traceTable},
 		{b.rows == absenceRows, b.absenceTable},
-		{b.rows == largeAbsenceRows, b.largeAbsenceTable},
+		{b.rows == largeAbsenceRows || b.rows == snapAbsenceRows, b.largeAbsenceTable},
 		{b.rows == manyAbsenceRows, b.manyAbsenceTable},
 		{b.rows == deepAbsenceRows, b.deepAbsenceTable},
 		{b.rows == sizeRows, b.sizeTable},
