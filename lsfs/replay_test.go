@@ -16,6 +16,7 @@ import (
 // itself. The log that it has replayed counts too (BOUNDED).
 func TestReplayStaysBounded(t *testing.T) {
 	const limit, blocks = 1 << 20, 32
+	const cloned = blocks * clonedPerBlock
 	equal := bytes.Repeat(noise(1), blocks)
 	for _, test := range []struct {
 		name         string
@@ -29,6 +30,10 @@ func TestReplayStaysBounded(t *testing.T) {
 		// This log is short, because it holds references, but a start has to apply each of them.
 		{"blocks", blocks, 6, blocks * dedup.BlockSize, func(c *client, seq vol.Seq, _ int64) *Op {
 			return c.write(1, seq, 0, equal)
+		}},
+		{"clones", 4 * cloned, 6, blocks * dedup.BlockSize, func(_ *client, seq vol.Seq, _ int64) *Op {
+			return &Op{Kind: OpClone, Volume: 1, ID: vol.OpID{Epoch: 1, Seq: seq}, Start: cloned + 1, Count: cloned,
+				Source: 1}
 		}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -53,6 +58,50 @@ func TestReplayStaysBounded(t *testing.T) {
 				_ = s.Close() // its disks are no longer the pool's
 			}
 		})
+	}
+}
+
+// TestReplayOfFreeing: a few short records free many pages. A start after them does not have to read those again
+// (BOUNDED).
+func TestReplayOfFreeing(t *testing.T) {
+	const limit, leaves = 1 << 20, 8 * shedLeaves
+	const most = limit / dedup.BlockSize / deadPageBlocks // pages
+	for name, free := range map[string]func(*client){
+		"unmap": func(c *client) {
+			c.must(&Op{Kind: OpUnmap, Volume: 1, ID: vol.OpID{Epoch: 1, Seq: leaves + 1},
+				Count: leaves * format.WordsPerPage})
+		},
+		"delete": func(c *client) {
+			if err := c.s.DeleteVolume(t.Context(), 1); err != nil {
+				t.Error(err)
+			}
+			until(t, "the volume is freed", func() bool { return len(core{c.s}.wasteful()) == 0 })
+		},
+	} {
+		r := newRig(t, 1, 64<<20)
+		r.cfg.CheckpointBytes = limit
+		s := r.start()
+		mustCreate(t, s, 1, leaves*format.WordsPerPage)
+		c := newClient(t, s)
+		for i := range uint64(leaves) {
+			c.must(c.write(1, vol.Seq(i+1), vol.BlockNo(i*format.WordsPerPage), small(i+1)))
+		}
+		if err := s.checkpoint(); err != nil {
+			t.Fatal(err)
+		}
+		free(c)
+		mustCreate(t, s, 2, 1) // flushes
+		until(t, "checkpoints have ended", func() bool {
+			s.ckpt.wait()
+			return !s.ckpt.due()
+		})
+		s.ckpt.wait()
+		after := r.crash(devicetest.CrashOptions{}).start()
+		if n := after.pg.Reads(); most < n {
+			t.Errorf("%s: the start reads %d pages", name, n)
+		}
+		mustClose(t, after)
+		mustClose(t, s)
 	}
 }
 

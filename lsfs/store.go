@@ -147,7 +147,7 @@ func (s *Store) assemble(c *Config, present []*disks.Disk, sb *format.Superblock
 	ck := &s.ckpt
 	ck.cond.L = &ck.mu
 	ck.backlog.bytesMax = min(c.CheckpointBytes, max(size/16, 2*int64(sb.SegmentBytes)))
-	ck.backlog.blocksMax = c.CheckpointBytes / dedup.BlockSize
+	ck.backlog.blocksMax, ck.backlog.state = c.CheckpointBytes/dedup.BlockSize, &s.state
 	ck.s, ck.room, ck.log, ck.supers, ck.stats, ck.store = &s.state, &s.room, &s.log, s.supers, &s.stats, s
 	ck.interval, ck.discards = c.CheckpointInterval, discards{on: c.Discard, segs: s.segs, allowed: ck.mayDiscard}
 	ck.start, ck.damaged = make(chan struct{}, 1), s.damages.found

@@ -84,6 +84,7 @@ func (c *Cut) Begin() {
 	c.list = live
 	c.left.Store(int64(len(live)))
 	pg.nDirty.Store(0)
+	pg.nDead.Store(0)
 	c.end = pg.n
 }
 

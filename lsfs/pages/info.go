@@ -78,6 +78,9 @@ func (pg *Pager) Pages() int64 { return pg.nAlive.Load() }
 // DirtyPages counts the pages that changed since the last cut.
 func (pg *Pager) DirtyPages() int64 { return pg.nDirty.Load() }
 
+// DeadPages is the number of pages that were dropped since the last cut.
+func (pg *Pager) DeadPages() int64 { return pg.nDead.Load() }
+
 // ResidentPages counts the pages in RAM.
 func (pg *Pager) ResidentPages() int64 { return pg.nUsed.Load() }
 

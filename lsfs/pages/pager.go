@@ -65,6 +65,7 @@ type Pager struct {
 	round uint64 // round of the committing role: pages held in it stay
 
 	nDirty   atomic.Int64
+	nDead    atomic.Int64 // dropped since the last cut
 	nUsed    atomic.Int64
 	nAlive   atomic.Int64
 	nEntries atomic.Int64  // of them, identity pages
@@ -101,7 +102,7 @@ func (pg *Pager) clear() {
 	pg.families.clear()
 	pg.frames = frames{max: pg.max}
 	pg.n, pg.round = 1, 1
-	for _, n := range []*atomic.Int64{&pg.nDirty, &pg.nUsed, &pg.nAlive, &pg.nEntries, &pg.nShared} {
+	for _, n := range []*atomic.Int64{&pg.nDirty, &pg.nDead, &pg.nUsed, &pg.nAlive, &pg.nEntries, &pg.nShared} {
 		n.Store(0)
 	}
 	pg.crowd.Store(0)
@@ -244,6 +245,7 @@ func (pg *Pager) Drop(id uint32) {
 		pg.nUsed.Add(-1)
 	}
 	pg.nAlive.Add(-1)
+	pg.nDead.Add(1)
 	if p.kind == format.EntryPage {
 		pg.nEntries.Add(-1)
 	}

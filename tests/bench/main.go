@@ -145,7 +145,7 @@ func (b *bench) run(ctx context.Context) (err error) {
 	m.Device = b.device
 	defer func() { err = errors.Join(err, b.tearDown()) }()
 	// Some tables have clusters of their own, or none.
-	if !slices.Contains([]string{linkRows, partRows, sizeRows, largeAbsenceRows, agedRows}, b.rows) {
+	if !slices.Contains([]string{linkRows, partRows, sizeRows, largeAbsenceRows, snapAbsenceRows, agedRows}, b.rows) {
 		if err := b.setUp(ctx, m); err != nil {
 			return err
 		}
