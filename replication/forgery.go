@@ -25,40 +25,28 @@ type forgery struct {
 	live bool // hosts are served meanwhile
 }
 
-// difference is where a snapshot may differ from a base.
-type difference struct {
-	base   vol.ID
-	chunks []uint32      // to compare as a whole
-	listed []chunkBlocks // of the other chunks, the blocks that have changed (Y11)
-}
-
-// cost returns the number of blocks to look at.
-func (d *difference) cost() int {
-	n := len(d.chunks) * wire.ChunkBlocks
-	for i := range d.listed {
-		n += d.listed[i].blocks.count()
-	}
-	return n
-}
-
-// ForgeMissed lets resyncs use the lists of missed blocks for snapshots too. It is called once all nodes know such
-// messages.
+// ForgeMissed lets resyncs send single blocks of snapshots. It is called once all nodes know such messages.
 func (n *Node) ForgeMissed() { n.forgeMissed.Store(true) }
 
-// make forges the snapshot, from the base that differs least. older and younger are its neighbours at the replica, or
-// nil. The snapshot before may be a day older, while the volume has moved on for minutes.
+// byBlocks says whether single blocks may be sent in place of chunks. In M3 they are not: parcels give way to hosts.
+func (f *forgery) byBlocks() bool { return f.live && f.s.v.node.forgeMissed.Load() }
+
+// make forges the snapshot, from the base that differs least: the snapshot before may be a day older, while the volume
+// has moved on for minutes. older and younger are its neighbours at the replica, or nil.
 func (f *forgery) make(older, younger SnapshotCopy) error {
-	d, err := f.fromNeighbour(older, younger)
+	base, d, err := f.nearerOf(older, younger)
 	if err != nil {
 		return err
 	}
-	if d != nil && !f.volumeIsNearer(d) {
-		// The replica may just have deleted the base, because no record names it any more.
-		if err := f.begin(d.base); !errors.Is(err, link.ErrAbsent) {
-			if err != nil {
-				return err
+	if base != nil && !f.volumeIsNearer(&d) {
+		switch err := f.begin(base.ID()); {
+		case err == nil:
+			if f.byBlocks() {
+				d.narrowByMaps(f.s.ctx, f.s.v.node.pool, base.ID(), f.x)
 			}
-			return f.fill(d)
+			return f.fill(&d)
+		case !errors.Is(err, link.ErrAbsent): // else the replica has just deleted the base: no record names it any more
+			return err
 		}
 	}
 	if err := f.begin(f.s.v.id); err != nil {
@@ -73,35 +61,53 @@ func (f *forgery) make(older, younger SnapshotCopy) error {
 	if d, err = f.fromVolume(); err != nil {
 		return err
 	}
-	return f.fill(d)
+	return f.fill(&d)
 }
 
-// fromNeighbour returns the difference from the older snapshot, or else from the younger one; nil: there is neither.
-func (f *forgery) fromNeighbour(older, younger SnapshotCopy) (*difference, error) {
-	switch {
-	case older != nil:
-		return f.between(older.ID(), f.x, older.Point().Seq)
-	case younger != nil:
-		d, err := f.between(younger.ID(), younger, f.x.Point().Seq)
-		if !errors.Is(err, lsfs.ErrNoVolume) { // else it was deleted meanwhile
-			return d, err
+// nearerOf returns the neighbour that differs from the snapshot in fewer chunks, and these; nil: there is neither.
+func (f *forgery) nearerOf(older, younger SnapshotCopy) (base SnapshotCopy, d difference, err error) {
+	if older != nil {
+		if d, err = f.changed(f.x, older.Point().Seq); err != nil {
+			return nil, d, err
 		}
 	}
-	return nil, nil
+	if younger != nil {
+		switch other, err := f.changed(younger, f.x.Point().Seq); {
+		case errors.Is(err, lsfs.ErrNoVolume): // it was deleted meanwhile
+		case err != nil:
+			return nil, d, err
+		case older == nil || len(other.chunks) <= len(d.chunks):
+			return younger, other, nil
+		}
+	}
+	return older, d, nil
 }
 
 // fromVolume returns the difference from the volume as it is now.
-func (f *forgery) fromVolume() (*difference, error) {
-	return f.between(f.s.v.id, f.c, f.x.Point().Seq)
+func (f *forgery) fromVolume() (difference, error) {
+	point := f.x.Point().Seq
+	d, err := f.changed(f.c, point)
+	if u := f.s.rest; err == nil && f.byBlocks() && u.away != nil && u.from <= point {
+		d.narrowByList(&f.s.v.mu, &u.away.changed, f.x.Blocks())
+	}
+	return d, err
 }
 
-// volumeIsNearer says whether the volume differs less than d. After a rollback it may still be too small.
+// narrowedBlocks is how many blocks of a chunk are expected to differ between two snapshots, before anybody has looked.
+const narrowedBlocks = 16
+
+// volumeIsNearer says whether the volume is less work than a snapshot that differs by d. After a rollback it may still
+// be too small.
 func (f *forgery) volumeIsNearer(d *difference) bool {
-	if d.cost() == 0 || f.c.Blocks() < f.x.Blocks() {
+	work := d.blocks()
+	if f.byBlocks() {
+		work = len(d.chunks) * narrowedBlocks
+	}
+	if work == 0 || f.c.Blocks() < f.x.Blocks() {
 		return false
 	}
 	own, err := f.fromVolume()
-	return err == nil && own.cost() < d.cost()
+	return err == nil && own.blocks() < work
 }
 
 // versioned is a copy or a snapshot, which knows the last operation on each chunk.
@@ -109,40 +115,12 @@ type versioned interface {
 	ChangedChunks(ctx context.Context, since vol.Seq) ([]uint32, error)
 }
 
-// between returns the difference of the snapshot from a base. later is the younger of the two, and since the point of
-// the older one.
-func (f *forgery) between(base vol.ID, later versioned, since vol.Seq) (*difference, error) {
+// changed returns the chunks in which the snapshot may differ from a base. later is the younger of the two, and since
+// the point of the older one.
+func (f *forgery) changed(later versioned, since vol.Seq) (difference, error) {
 	chunks, err := later.ChangedChunks(f.s.ctx, since)
-	if err != nil {
-		return nil, err
-	}
 	chunks = slices.DeleteFunc(union(chunks, nil, f.x.Blocks()), func(c uint32) bool { return annexFirst <= uint64(c) })
-	d := &difference{base: base, chunks: chunks}
-	if u := f.s.rest; u != nil && u.away != nil && u.from <= since && f.s.v.node.forgeMissed.Load() {
-		d.chunks, d.listed = f.narrow(u.away, chunks)
-	}
-	return d, nil
-}
-
-// narrowAtOnce is how many chunks are looked up in a list while hosts wait for the mutex of the volume.
-const narrowAtOnce = 4096
-
-// narrow replaces chunks by their listed blocks, and returns the chunks that remain: those that the list does not have,
-// and one in which the snapshot ends.
-func (f *forgery) narrow(a *absence, chunks []uint32) (whole []uint32, listed []chunkBlocks) {
-	v := f.s.v
-	for some := range slices.Chunk(chunks, narrowAtOnce) {
-		v.mu.Lock()
-		for _, c := range some {
-			if blocks, known := a.changed.chunks[c]; known && uint64(c) < f.x.Blocks()/wire.ChunkBlocks {
-				listed = append(listed, chunkBlocks{c, blocks})
-			} else {
-				whole = append(whole, c)
-			}
-		}
-		v.mu.Unlock()
-	}
-	return whole, listed
+	return difference{chunks: chunks}, err
 }
 
 func (f *forgery) begin(base vol.ID) error {
@@ -154,7 +132,7 @@ func (f *forgery) begin(base vol.ID) error {
 // fill makes the snapshot that is being forged equal to ours, and seals it.
 func (f *forgery) fill(d *difference) error {
 	s, x := f.s, f.x
-	s.total.Add(int64(d.cost()) * blockSize)
+	s.total.Add(int64(d.blocks()) * blockSize)
 	again, err := s.sendMissed(origin{x, x.ID(), x.Point().Seq}, d.listed)
 	if err == nil {
 		s.total.Add(int64(len(again)) * chunkBytes)

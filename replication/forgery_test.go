@@ -48,10 +48,10 @@ func TestForgeryFollowsAbsence(t *testing.T) {
 			}
 			leave(2)
 			write(1 * chunkBytes)
-			take(11) // from the volume, which differs in four chunks
+			take(11) // from 12, or from the volume
 			write(1 * chunkBytes)
 			write(2*chunkBytes + blockSize)
-			take(12) // from 11
+			take(12) // from the volume, which differs in four chunks
 			for chunk := range uint64(4) {
 				write((1 + chunk) * chunkBytes)
 			}
@@ -76,4 +76,45 @@ func TestForgeryFollowsAbsence(t *testing.T) {
 			b.equal()
 		})
 	}
+}
+
+// TestForgeryForNewReplica (Y7): a new replica gets a row of snapshots with scattered changes between them. Their chunks
+// are not compared, and it stores no more than the owner.
+func TestForgeryForNewReplica(t *testing.T) {
+	t.Parallel()
+	const size, chunks = 8 << 20, 8
+	b := newBench(t)
+	told := make(chan string, 10)
+	b.told = func(_ NodeID, code, text string) {
+		if code == "resync-done" {
+			told <- text
+		}
+	}
+	nodes, _, leave := b.listing(size)
+	leave(2)
+	live, snaps := make(image, size/blockSize), map[vol.ID]image{}
+	for id := vol.ID(10); id < 15; id++ {
+		for chunk := range uint64(chunks) {
+			off, data := chunk*chunkBytes+uint64(id)%3*blockSize, pattern(uint64(id)<<8+chunk, blockSize)
+			nodes[1].write(t, off, data)
+			live.write(off, data)
+		}
+		if err := nodes[1].Volume(1).TakeSnapshot(t.Context(), id); err != nil {
+			t.Fatal(err)
+		}
+		snaps[id] = slices.Clone(live)
+	}
+	for len(told) > 0 {
+		<-told
+	}
+	nodes[2] = b.start(2) // on another disk
+	b.inSync(1, 2)
+	if text := <-told; !strings.Contains(text, fmt.Sprintf(" %d chunks compared", chunks)) {
+		t.Error(text)
+	}
+	sameSnapshots(t, snaps, nodes[1], nodes[2])
+	if own, got := nodes[1].store.Stats().UniqueBytes, nodes[2].store.Stats().UniqueBytes; got > own {
+		t.Errorf("the new replica stores %d bytes, the owner %d", got, own)
+	}
+	b.equal()
 }

@@ -247,9 +247,7 @@ func (b *blockSet) add(s span) {
 		if !known && (b.isUnsure(chunk) || !b.takes()) {
 			continue
 		}
-		for ; from < to; from++ {
-			set[from/64] |= 1 << (from % 64)
-		}
+		set.add(from, to)
 		b.chunks[chunk] = set
 	}
 }
@@ -290,6 +288,13 @@ type chunkBlocks struct {
 type blockBits [wire.ChunkBlocks / 64]uint64
 
 func (b *blockBits) has(i vol.BlockNo) bool { return b[i/64]&(1<<(i%64)) != 0 }
+
+// add adds the blocks [from, to) of the chunk.
+func (b *blockBits) add(from, to vol.BlockNo) {
+	for ; from < to; from++ {
+		b[from/64] |= 1 << (from % 64)
+	}
+}
 
 func (b *blockBits) count() (n int) {
 	for _, word := range b {

@@ -13,7 +13,8 @@ import (
 )
 
 // snapshots makes the replica's snapshots equal to the owner's (Y7), once the replica's content is. It
-// drops snapshots that only the replica has. It forges those that the replica lacks, oldest first.
+// drops snapshots that only the replica has. It forges those that the replica lacks, newest first: going
+// back from the volume, each old content is sent once, whatever the replica's index knows.
 // Snapshots that both have are not compared: they came from the same stream or were compared when they
 // were forged. Forged ones survive an interruption.
 //
@@ -38,7 +39,7 @@ func (s *resync) snapshots(c Copy, live bool) error {
 		return err
 	}
 	missing := 0
-	for i, x := range ours {
+	for i, x := range slices.Backward(ours) {
 		if have[x.ID()] {
 			continue
 		}

@@ -30,7 +30,8 @@ type rig struct {
 	dir       string
 	iscsiload string
 	rand      *rand.Rand
-	volatile  bool // the volume has a volatile cache: unflushed writes may be lost
+	loads     []*verified // that have begun
+	volatile  bool        // the volume has a volatile cache: unflushed writes may be lost
 
 	systems map[string]*fileSystem // by member; nil: they have none of their own
 
@@ -122,14 +123,27 @@ func (r *rig) must(err error, format string, args ...any) {
 	}
 }
 
+// demo runs a verb of "twinsan demo". A node that is killed or paused has full queues.
 func (r *rig) demo(args ...string) {
 	r.Helper()
+	if args[0] == "kill" || args[0] == "pause" {
+		r.hurry()
+	}
 	_, err := r.c.Demo(r.ctx, args...)
 	r.must(err, "demo %s", strings.Join(args, " "))
 }
 
+// hurry lifts the limit of all loads for a second.
+func (r *rig) hurry() {
+	r.Helper()
+	for _, v := range r.loads {
+		r.must(v.Hurry(), "hurry the load")
+	}
+}
+
 // killBeside kills a node while the test goes on, and returns a function that waits for it.
 func (r *rig) killBeside(node string) (wait func()) {
+	r.hurry()
 	c := *r.c // the test reads its own meanwhile
 	killed := make(chan error, 1)
 	go func() {
@@ -194,6 +208,7 @@ func (r *rig) verify(urls []string, offset, size int64, more ...string) *verifie
 	r.must(err, "load")
 	r.Cleanup(v.Kill)
 	v.progress(200, 30*time.Second)
+	r.loads = append(r.loads, v)
 	return v
 }
 

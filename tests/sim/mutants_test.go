@@ -134,7 +134,6 @@ var mutants = []struct{ name, rule string }{
 	{"Y11-stream", "a missed block that is sent replaces what the stream has brought"},
 	{"S-hollow", "a replica that is being filled takes the snapshots of the stream"},
 	{"S-forge", "a resync brings no snapshots"},
-	{"S-listed", "a list of missed blocks counts for a snapshot whose base is older than the list"},
 	{"S-strangers", "a replica keeps snapshots of another history"},
 	{"S-reconcile", "snapshots that no record names stay"},
 	{"C6-freeze", "the volumes of a group are not held"},

@@ -38,12 +38,10 @@ func (w *world) restartedAlone(dark bool) {
 	w.mend(func() {})
 }
 
-// recentOps is how many operations before an absence a list begins, or without notes before the process.
-const recentOps = 4096
-
 // notesLost: an owner that is alone loses its notes in a restart. Its new list begins after writes that the other node
 // missed, and has another block of the same chunk.
 func (w *world) notesLost() {
+	const recentOps = 4096 // a list without notes begins so many operations before the process
 	c := w.clients[0]
 	late, early, elsewhere := c.regs[1][0], c.regs[1][1:runBlocks], c.regs[1][runBlocks]
 	c.pinned(1, elsewhere, time.Minute)

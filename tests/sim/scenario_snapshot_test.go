@@ -48,26 +48,6 @@ func (w *world) snapshotsWhileFilled() {
 	w.mend(func() {})
 }
 
-// snapshotBehindList: a replica misses a snapshot. The one before is older than the list of missed blocks, which has
-// only a part of what lies between the two.
-func (w *world) snapshotBehindList() {
-	c := w.clients[0]
-	late, early, elsewhere := c.regs[1][0], c.regs[1][1:runBlocks], c.regs[1][runBlocks]
-	w.take(1)
-	for _, reg := range early {
-		c.pinned(1, reg, time.Minute)
-	}
-	for range recentOps {
-		c.pinned(1, elsewhere, time.Minute)
-	}
-	w.killReplica()
-	w.take(1)
-	c.pinned(1, late, time.Minute)
-	c.pinned(1, elsewhere, time.Minute)
-	w.revive(2)
-	w.mend(func() {})
-}
-
 // snapshotOfDeposed: an owner that is cut off gives a number to a snapshot of which no other node
 // ever hears.
 func (w *world) snapshotOfDeposed() {

@@ -103,8 +103,6 @@ var scenarios = []scenario{
 	{name: "a clone while its source is filled", nodes: 2, play: (*world).cloneWhileFilled},
 	{name: "a clone from a volume that is filled", nodes: 2, play: (*world).cloneFromFilled, volumes: 2},
 	{name: "snapshots while a replica is away and filled", nodes: 2, play: (*world).snapshotsWhileFilled},
-	{name: "a missed snapshot whose base is older than the list", nodes: 2, lists: true,
-		play: (*world).snapshotBehindList},
 	{name: "a snapshot of an owner that is cut off", nodes: 2, play: (*world).snapshotOfDeposed},
 	{name: "copies come and go", nodes: 3, play: (*world).copiesComeAndGo},
 	{name: "a copy is added again while its node is away", nodes: 3, play: (*world).addedAgain},

@@ -159,6 +159,31 @@ func (s *store) SealSnapshot(ctx context.Context, id vol.ID, point vol.OpID) err
 	})
 }
 
+// ChangedRanges ends early, so that callers have to go on.
+func (s *store) ChangedRanges(_ context.Context, from, to vol.ID, start vol.BlockNo,
+	dst []lsfs.Extent) ([]lsfs.Extent, vol.BlockNo, error) {
+	s.look()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	dst = dst[:0]
+	a, b := s.disk.snaps[from], s.disk.snaps[to]
+	if a == nil || b == nil {
+		return dst, start, lsfs.ErrNoVolume
+	}
+	for end := min(vol.BlockNo(b.blocks), start+300); start < end; start++ {
+		x, y := a.at[start], b.at[start]
+		same := x == y || x != nil && y != nil && x.fp == y.fp
+		if n := len(dst); n > 0 && dst[n-1].Same == same {
+			dst[n-1].Blocks++
+		} else if n < cap(dst) {
+			dst = append(dst, lsfs.Extent{Blocks: 1, Same: same})
+		} else {
+			break
+		}
+	}
+	return dst, start, nil
+}
+
 func (s *store) ForgeSnapshot(ctx context.Context, id, of, base vol.ID, blocks uint64) error {
 	return s.do(ctx, func(d *disk) error {
 		from := d.volumes[of]

@@ -26,8 +26,8 @@ import "fmt"
 //	   volumes that are replicated there; backups; receivers of alerts are changed in place. Resyncs that send the
 //	   blocks which a replica has missed (Y11)
 //	12 pools in which copies of a map's leaf share their references (root version 6)
-//	13 rare events outlast frequent ones, so the older events have gaps. Resyncs that make a missed snapshot of
-//	   the listed blocks (Y7)
+//	13 rare events outlast frequent ones, so the older events have gaps. Resyncs that send single blocks of
+//	   snapshots (Y7)
 const (
 	// FeatureLevel is the highest level that this program knows. A node refuses to
 	// run in a cluster of a higher one.
@@ -65,7 +65,7 @@ const (
 	LevelFamilies = 12
 	// levelRareEvents is the first level at which the list of events has gaps. Older programs find an event by its place.
 	levelRareEvents = 13
-	// LevelForged is the first level at which resyncs use the lists of missed blocks for snapshots too (Y7).
+	// LevelForged is the first level at which resyncs send single blocks of snapshots (Y7).
 	LevelForged = 13
 )
 
