@@ -86,11 +86,14 @@ func (v *Volume) prepareCopy(rec Record) bool {
 			v.log.Error("cannot delete the old copy", "err", err)
 			return false
 		}
+		c = nil
+	}
+	if c == nil && !inSync {
+		// A new replica is filled with its snapshots too. Those of an earlier one outlive it for some seconds.
 		if err := v.copy.filling.dropSnapshots(v.node.ctx); err != nil {
 			v.log.Error("cannot delete the snapshots of the old copy", "err", err)
 			return false
 		}
-		c = nil
 	}
 	if c == nil {
 		if inSync && rec.Epoch > 1 {

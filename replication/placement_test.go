@@ -398,3 +398,24 @@ func TestCopyGoesInARollback(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// A replica that is removed and added at once is filled anew, with its snapshots: that is the remedy for one that
+// differs. Nobody has deleted the old ones meanwhile.
+func TestAddedAgainHasNewSnapshots(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	a, c := b.pair(1 << 20)
+	a.write(t, 0, pattern(1, blockSize))
+	if err := a.Volume(1).TakeSnapshot(t.Context(), 77); err != nil {
+		t.Fatal(err)
+	}
+	old := c.store.Snapshot(77)
+	b.removeReplica(2)
+	eventually(t, "the copy is gone", func() bool { return c.pool.Copy(1) == nil })
+	b.addReplica(2, ReplicaID{9})
+	b.inSync(1, 2)
+	if now := c.store.Snapshot(77); now == nil || now == old {
+		t.Errorf("the replica has a snapshot: %t; it is the old one: %t", now != nil, now == old)
+	}
+	b.equal()
+}
