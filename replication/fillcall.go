@@ -54,6 +54,8 @@ func (f *filling) serve(l *link.Link, h wire.Header, meta, data []byte, b *link.
 			err = f.end(meta)
 		case wire.Changed:
 			outData, err = changedList(f.ctx, c, 0)
+		case wire.Mapped:
+			outData, err = mappedList(f.ctx, c)
 		case wire.Digests:
 			out, err = serveDigests(f.ctx, c, c.Blocks(), meta)
 		case wire.StateSum:

@@ -22,14 +22,12 @@ type forgery struct {
 	s    *resync
 	c    Copy
 	x    SnapshotCopy
-	live bool // hosts are served meanwhile
+	live bool    // hosts are served meanwhile
+	had  vol.Seq // while live: the replica has had this operation before the forging begins
 }
 
-// ForgeMissed lets resyncs send single blocks of snapshots. It is called once all nodes know such messages.
-func (n *Node) ForgeMissed() { n.forgeMissed.Store(true) }
-
 // byBlocks says whether single blocks may be sent in place of chunks. In M3 they are not: parcels give way to hosts.
-func (f *forgery) byBlocks() bool { return f.live && f.s.v.node.forgeMissed.Load() }
+func (f *forgery) byBlocks() bool { return f.live && f.s.v.node.sendSparse.Load() }
 
 // make forges the snapshot, from the base that differs least: the snapshot before may be a day older, while the volume
 // has moved on for minutes. older and younger are its neighbours at the replica, or nil.
@@ -61,7 +59,32 @@ func (f *forgery) make(older, younger SnapshotCopy) error {
 	if d, err = f.fromVolume(); err != nil {
 		return err
 	}
+	if f.byBlocks() {
+		f.narrowByVolume(&d)
+	}
 	return f.fill(&d)
+}
+
+// narrowByVolume is narrowByMaps for the volume, which moves on. Our map tells what the base has only in chunks that have
+// not changed lately, so the versions are read after it.
+func (f *forgery) narrowByVolume(d *difference) {
+	if len(d.chunks) == 0 {
+		return
+	}
+	exact := difference{chunks: d.chunks}
+	exact.narrowByMaps(f.s.ctx, f.s.v.node.pool, f.s.v.id, f.x)
+	moved, err := f.c.ChangedChunks(f.s.ctx, f.had)
+	if err != nil {
+		return
+	}
+	d.chunks = exact.chunks
+	for _, x := range exact.listed {
+		if _, found := slices.BinarySearch(moved, x.chunk); found {
+			d.chunks = append(d.chunks, x.chunk)
+		} else {
+			d.listed = append(d.listed, x)
+		}
+	}
 }
 
 // nearerOf returns the neighbour that differs from the snapshot in fewer chunks, and these; nil: there is neither.
@@ -93,21 +116,25 @@ func (f *forgery) fromVolume() (difference, error) {
 	return d, err
 }
 
-// narrowedBlocks is how many blocks of a chunk are expected to differ between two snapshots, before anybody has looked.
+// narrowedBlocks is how many blocks of a chunk are expected to differ, before the maps have been compared.
 const narrowedBlocks = 16
+
+// work estimates how many blocks a difference has when it is narrowed down.
+func (f *forgery) work(d *difference) int {
+	if !f.byBlocks() {
+		return d.blocks()
+	}
+	return d.blocks() - len(d.chunks)*(wire.ChunkBlocks-narrowedBlocks)
+}
 
 // volumeIsNearer says whether the volume is less work than a snapshot that differs by d. After a rollback it may still
 // be too small.
 func (f *forgery) volumeIsNearer(d *difference) bool {
-	work := d.blocks()
-	if f.byBlocks() {
-		work = len(d.chunks) * narrowedBlocks
-	}
-	if work == 0 || f.c.Blocks() < f.x.Blocks() {
+	if len(d.chunks) == 0 || f.c.Blocks() < f.x.Blocks() {
 		return false
 	}
 	own, err := f.fromVolume()
-	return err == nil && own.blocks() < work
+	return err == nil && f.work(&own) < f.work(d)
 }
 
 // versioned is a copy or a snapshot, which knows the last operation on each chunk.

@@ -1,11 +1,14 @@
 package replication
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
+	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -20,14 +23,9 @@ func TestForgeryFollowsAbsence(t *testing.T) {
 			t.Parallel()
 			const size = 32 << 20
 			b := newBench(t)
-			told := make(chan string, 10)
-			b.told = func(_ NodeID, code, text string) {
-				if code == "resync-done" {
-					told <- text
-				}
-			}
+			next := b.watch("resync-done")
 			nodes, start, leave := b.listing(size)
-			nodes[1].forgeMissed.Store(c.listed)
+			nodes[1].sendSparse.Store(c.listed)
 			live, snaps := make(image, size/blockSize), map[vol.ID]image{}
 			var n uint64
 			write := func(off uint64) {
@@ -55,12 +53,7 @@ func TestForgeryFollowsAbsence(t *testing.T) {
 			for chunk := range uint64(4) {
 				write((1 + chunk) * chunkBytes)
 			}
-			for len(told) > 0 {
-				<-told
-			}
-			start(2, false)
-			b.inSync(1, 2)
-			if text := <-told; !strings.Contains(text, fmt.Sprintf(" %d chunks compared", c.compared)) {
+			if text := next(func() { start(2, false) }); !strings.Contains(text, fmt.Sprintf(" %d chunks compared", c.compared)) {
 				t.Error(text)
 			}
 			sameSnapshots(t, snaps, nodes[1], nodes[2])
@@ -84,12 +77,7 @@ func TestForgeryForNewReplica(t *testing.T) {
 	t.Parallel()
 	const size, chunks = 8 << 20, 8
 	b := newBench(t)
-	told := make(chan string, 10)
-	b.told = func(_ NodeID, code, text string) {
-		if code == "resync-done" {
-			told <- text
-		}
-	}
+	next := b.watch("resync-done")
 	nodes, _, leave := b.listing(size)
 	leave(2)
 	live, snaps := make(image, size/blockSize), map[vol.ID]image{}
@@ -104,12 +92,7 @@ func TestForgeryForNewReplica(t *testing.T) {
 		}
 		snaps[id] = slices.Clone(live)
 	}
-	for len(told) > 0 {
-		<-told
-	}
-	nodes[2] = b.start(2) // on another disk
-	b.inSync(1, 2)
-	if text := <-told; !strings.Contains(text, fmt.Sprintf(" %d chunks compared", chunks)) {
+	if text := next(func() { nodes[2] = b.start(2) }); !strings.Contains(text, fmt.Sprintf(" %d chunks compared", chunks)) {
 		t.Error(text)
 	}
 	sameSnapshots(t, snaps, nodes[1], nodes[2])
@@ -117,4 +100,48 @@ func TestForgeryForNewReplica(t *testing.T) {
 		t.Errorf("the new replica stores %d bytes, the owner %d", got, own)
 	}
 	b.equal()
+}
+
+// differingPool calls a function before it compares two maps for the first time.
+type differingPool struct {
+	Pool
+	first *atomic.Pointer[func()]
+}
+
+func (p differingPool) ChangedRanges(ctx context.Context, from, to vol.ID, start vol.BlockNo,
+	dst []lsfs.Extent) ([]lsfs.Extent, vol.BlockNo, error) {
+	if f := p.first.Swap(nil); f != nil {
+		(*f)()
+	}
+	return p.Pool.ChangedRanges(ctx, from, to, start, dst)
+}
+
+// TestForgeryWhileChangedBack (Y7): a snapshot has begun as the replica's volume. Before the owner compares the maps, a
+// host gives a block the content of the snapshot again. The base still has the other one.
+func TestForgeryWhileChangedBack(t *testing.T) {
+	t.Parallel()
+	const size, at = 2 << 20, 5 * blockSize
+	b := newBench(t)
+	var first atomic.Pointer[func()]
+	b.wrap = func(_ NodeID, p Pool) Pool { return differingPool{p, &first} }
+	nodes, _, leave := b.listing(size)
+	leave(2)
+	kept := make(image, size/blockSize)
+	kept.write(at, pattern(1, blockSize))
+	nodes[1].write(t, at, pattern(1, blockSize))
+	if err := nodes[1].Volume(1).TakeSnapshot(t.Context(), 10); err != nil {
+		t.Fatal(err)
+	}
+	nodes[1].write(t, at, pattern(2, blockSize))
+	first.Store(new(func() {
+		if err := nodes[1].do(&Request{Op: OpWrite, Off: at, Len: blockSize, Data: pattern(1, blockSize)}); err != nil {
+			t.Error(err)
+		}
+	}))
+	nodes[2] = b.start(2) // on another disk, so no list of missed blocks counts
+	b.inSync(1, 2)
+	if first.Load() != nil {
+		t.Fatal("no maps were compared")
+	}
+	sameSnapshots(t, map[vol.ID]image{10: kept}, nodes[1], nodes[2])
 }

@@ -20,12 +20,7 @@ func TestMissedBlocks(t *testing.T) {
 	t.Parallel()
 	const size = 64 << 20
 	b := newBench(t)
-	told := make(chan string, 10)
-	b.told = func(_ NodeID, code, text string) {
-		if code == "resync-done" {
-			told <- text
-		}
-	}
+	next := b.watch("resync-done")
 	nodes, start, leave := b.listing(size)
 	for off := uint64(0); off < size; off += 1 << 20 {
 		nodes[1].write(t, off, pattern(off, 1<<20))
@@ -43,12 +38,7 @@ func TestMissedBlocks(t *testing.T) {
 			start(stays, false)
 			nodes[stays].write(t, 5<<20, pattern(9999, 4096))
 		}
-		for len(told) > 0 {
-			<-told
-		}
-		start(gone, false)
-		b.inSync(1, 2)
-		if text := <-told; strings.Contains(text, " 0 chunks compared") == (round == 2) {
+		if text := next(func() { start(gone, false) }); strings.Contains(text, " 0 chunks compared") == (round == 2) {
 			t.Errorf("round %d: %s", round, text)
 		}
 		b.equal()
@@ -61,24 +51,14 @@ func TestMissedAfterFill(t *testing.T) {
 	t.Parallel()
 	const size = 32 << 20
 	b := newBench(t)
-	told := make(chan string, 10)
-	b.told = func(_ NodeID, code, text string) {
-		if code == "resync-started" {
-			told <- text
-		}
-	}
+	next := b.watch("resync-started")
 	nodes, start, leave := b.listing(size)
 	for off := uint64(0); off < size; off += 1 << 20 {
 		nodes[1].write(t, off, pattern(off, 1<<20))
 	}
 	leave(2)
 	nodes[1].write(t, 5<<20, pattern(1, 4096))
-	for len(told) > 0 {
-		<-told
-	}
-	start(2, false)
-	b.inSync(1, 2)
-	if text := <-told; !strings.HasSuffix(text, " 0 MiB to compare, 1 MiB that it missed") {
+	if text := next(func() { start(2, false) }); !strings.HasSuffix(text, " 0 MiB to compare, 1 MiB that it missed") {
 		t.Error(text)
 	}
 	b.equal()
@@ -90,12 +70,7 @@ func TestMissedUnreadable(t *testing.T) {
 	t.Parallel()
 	const size, at = 64 << 20, 20 << 20
 	b := newBench(t)
-	told := make(chan string, 10)
-	b.told = func(_ NodeID, code, text string) {
-		if code == "resync-done" {
-			told <- text
-		}
-	}
+	next := b.watch("resync-done")
 	bad := &rotten{block: at / blockSize}
 	bad.good.Store(true)
 	b.wrap = func(id NodeID, p Pool) Pool {
@@ -110,17 +85,34 @@ func TestMissedUnreadable(t *testing.T) {
 		nodes[1].write(t, i<<20, pattern(i, 4096))
 	}
 	bad.good.Store(false)
-	for len(told) > 0 {
-		<-told
-	}
-	start(2, false)
-	eventually(t, "the event", func() bool { return strings.Contains(b.eventsOf(1), "resync-blocked") })
-	nodes[1].write(t, at, pattern(99, 4096))
-	b.inSync(1, 2)
-	if text := <-told; !strings.Contains(text, " 1 chunks compared") {
+	text := next(func() {
+		start(2, false)
+		eventually(t, "the event", func() bool { return strings.Contains(b.eventsOf(1), "resync-blocked") })
+		nodes[1].write(t, at, pattern(99, 4096))
+	})
+	if !strings.Contains(text, " 1 chunks compared") {
 		t.Error(text)
 	}
 	b.equal()
+}
+
+// watch collects the events of a code; it is called before nodes start. next calls f, waits until nodes 1 and 2 are in
+// sync, and returns the text of the first such event since the call.
+func (b *bench) watch(wanted string) (next func(f func()) string) {
+	told := make(chan string, 10)
+	b.told = func(_ NodeID, code, text string) {
+		if code == wanted {
+			told <- text
+		}
+	}
+	return func(f func()) string {
+		for len(told) > 0 {
+			<-told
+		}
+		f()
+		b.inSync(1, 2)
+		return <-told
+	}
 }
 
 // listing starts nodes 1 and 2 with one volume, which send each other missed blocks. start starts one of them again,
@@ -131,7 +123,7 @@ func (b *bench) listing(size uint64) (nodes []*testNode, start func(id NodeID, f
 	start = func(id NodeID, fresh bool) {
 		nodes[id] = b.startOn(id, paths[id], fresh)
 		nodes[id].SendMissed()
-		nodes[id].ForgeMissed()
+		nodes[id].SendSparse()
 	}
 	start(1, true)
 	start(2, true)

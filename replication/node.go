@@ -97,10 +97,10 @@ type Node struct {
 	missedRoom atomic.Int64 // chunks that the lists of missed blocks may still have
 	notes      notes        // of these lists
 
-	carryLost   atomic.Bool // see CarryLost
-	sendMissed  atomic.Bool // see SendMissed
-	forgeMissed atomic.Bool // see ForgeMissed
-	doors       atomic.Bool // see OpenDoors
+	carryLost  atomic.Bool // see CarryLost
+	sendMissed atomic.Bool // see SendMissed
+	sendSparse atomic.Bool // see SendSparse
+	doors      atomic.Bool // see OpenDoors
 }
 
 func (n *Node) now() Instant { return n.cfg.Clock() }

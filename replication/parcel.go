@@ -31,6 +31,10 @@ type parcel struct {
 // messages.
 func (n *Node) SendMissed() { n.sendMissed.Store(true) }
 
+// SendSparse lets resyncs send single blocks of snapshots, and leave holes out. It is called once all nodes know such
+// messages.
+func (n *Node) SendSparse() { n.sendSparse.Store(true) }
+
 // absence returns the list of the blocks that the replica missed (Y11), and the chunks that only the replica has
 // changed. These are theirs, or, if an earlier resync has already changed the replica, the chunks that were found then.
 // The list is nil if it does not cover all operations after the common point.

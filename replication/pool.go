@@ -109,8 +109,8 @@ type SnapshotPool interface {
 	// points, or all for 0.
 	Snapshot(id vol.ID) SnapshotCopy
 	Snapshots(of vol.ID) []SnapshotCopy
-	// ChangedRanges lists the runs of equal and of different blocks in two snapshots from start on, in dst up to its
-	// capacity, and returns where they end. It may do I/O.
+	// ChangedRanges lists the runs of equal and of different blocks in two snapshots or copies from start on, in dst
+	// up to its capacity, and returns where they end. It may do I/O.
 	ChangedRanges(ctx context.Context, from, to vol.ID, start vol.BlockNo, dst []lsfs.Extent) ([]lsfs.Extent,
 		vol.BlockNo, error)
 	// DeleteSnapshot is durable on return; lsfs.ErrNoVolume when there is none.

@@ -166,15 +166,22 @@ func (s *resync) whole(r Replica) error {
 	if err != nil {
 		return err
 	}
+	chunks, holes := s.withoutHoles(c, from.Seq, chunks)
+	s.total.Add(int64(len(holes)) * blockSize)
 	v.log.Info("resync starts", "peer", s.peer, "from", from.Seq, "seen", seen, "chunks", len(chunks))
 	if s.news() {
 		v.node.cfg.Event(levelInfo, "resync-started",
 			fmt.Sprintf("volume %d: node %d is filled from operation %d on: %d MiB to compare, %d MiB that it missed",
 				v.id, s.peer, from.Seq, len(chunks), s.total.Load()>>20))
 	}
-	again, err := s.sendMissed(origin{source: c}, missed)
+	again, err := s.sendMissed(origin{source: c}, append(missed, holes...))
 	if err != nil {
 		return err
+	}
+	for _, x := range holes {
+		if _, unsent := slices.BinarySearch(again, x.chunk); !unsent {
+			s.rest.done(x.chunk)
+		}
 	}
 	if err := s.copyChunks(c, append(chunks, again...), true); err != nil {
 		return err

@@ -44,7 +44,7 @@ func (s *resync) snapshots(c Copy, live bool) error {
 			continue
 		}
 		missing++
-		err := (&forgery{s: s, c: c, x: x, live: live}).make(nearest(ours, i, have))
+		err := (&forgery{s: s, c: c, x: x, live: live, had: limit.Seq}).make(nearest(ours, i, have))
 		if errors.Is(err, lsfs.ErrNoVolume) && n.pool.Snapshot(x.ID()) == nil {
 			// deleted meanwhile; if this call fails, the next start of the replica deletes it as well
 			_, _ = s.call(wire.SnapDrop, nil, binary.LittleEndian.AppendUint64(nil, uint64(x.ID())))

@@ -53,8 +53,8 @@ func (n *Node) onChange(s *cluster.State) {
 	if s.Cluster.FeatureLevel >= cluster.LevelMissed {
 		parts.replication.SendMissed()
 	}
-	if s.Cluster.FeatureLevel >= cluster.LevelForged {
-		parts.replication.ForgeMissed()
+	if s.Cluster.FeatureLevel >= cluster.LevelSparse {
+		parts.replication.SendSparse()
 	}
 	if s.Cluster.FeatureLevel >= cluster.LevelDoors {
 		parts.replication.OpenDoors()

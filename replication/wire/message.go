@@ -75,6 +75,9 @@ const (
 	// above; the SyncChunk has the version that the chunks get. Only in clusters of feature level 13 and up.
 	SnapMissedCompare Method = 24
 	SnapMissedApply   Method = 25
+	// Mapped asks for the chunks of the copy that are not holes, without the annex (Y13). Reply: as for Changed. Only in
+	// clusters of feature level 13 and up.
+	Mapped Method = 26
 )
 
 // Status of a Reply, in the frame's Flags.

@@ -62,7 +62,7 @@ const (
 	LevelGroups   = state.LevelGroups
 	LevelLost     = state.LevelLost
 	LevelMissed   = state.LevelMissed
-	LevelForged   = state.LevelForged
+	LevelSparse   = state.LevelSparse
 	LevelDoors    = state.LevelDoors
 	LevelFamilies = state.LevelFamilies
 	LevelFilling  = state.LevelFilling

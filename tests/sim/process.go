@@ -110,7 +110,7 @@ func (p *process) run() {
 	node.CarryLost()
 	if p.w.lists {
 		node.SendMissed()
-		node.ForgeMissed()
+		node.SendSparse()
 	}
 	if p.w.doors {
 		node.OpenDoors()

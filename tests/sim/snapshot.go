@@ -166,7 +166,10 @@ func (s *store) ChangedRanges(_ context.Context, from, to vol.ID, start vol.Bloc
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	dst = dst[:0]
-	a, b := s.disk.snaps[from], s.disk.snaps[to]
+	a, b := s.disk.volumes[from], s.disk.snaps[to]
+	if x := s.disk.snaps[from]; x != nil {
+		a = x.diskVolume
+	}
 	if a == nil || b == nil {
 		return dst, start, lsfs.ErrNoVolume
 	}

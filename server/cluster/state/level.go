@@ -27,7 +27,7 @@ import "fmt"
 //	   blocks which a replica has missed (Y11)
 //	12 pools in which copies of a map's leaf share their references (root version 6)
 //	13 rare events outlast frequent ones, so the older events have gaps. Resyncs that send single blocks of
-//	   snapshots (Y7)
+//	   snapshots (Y7), and leave holes out (Y13)
 const (
 	// FeatureLevel is the highest level that this program knows. A node refuses to
 	// run in a cluster of a higher one.
@@ -65,8 +65,8 @@ const (
 	LevelFamilies = 12
 	// levelRareEvents is the first level at which the list of events has gaps. Older programs find an event by its place.
 	levelRareEvents = 13
-	// LevelForged is the first level at which resyncs send single blocks of snapshots (Y7).
-	LevelForged = 13
+	// LevelSparse is the first level at which resyncs send single blocks of snapshots (Y7), and leave holes out (Y13).
+	LevelSparse = 13
 )
 
 // levelAccounts is the level of SetAccount and RemoveAccount.
