@@ -39,7 +39,7 @@ func (s *Store) putSize(at []byte, op *Op) {
 	format.AppendVolume(at[:0], format.RecordResize, uint64(op.Volume), size)
 }
 
-// snapshotTask is taskRecord for a task of snapshots. v is the volume or snapshot with the task's id, or nil.
+// snapshotTask is task.record for a task of snapshots. v is the volume or snapshot with the task's id, or nil.
 func (s *Store) snapshotTask(t *task, v *Volume, buf []byte) ([]byte, error) {
 	s.mu.RLock()
 	buf, err := s.snapshotRecord(t, v, buf)

@@ -134,7 +134,7 @@ func (s *Store) runTask(t *task) error {
 // stageTask appends the record of a task to the batch. A task that has nothing to do, or cannot be done, has none.
 func (s *Store) stageTask(t *task) error {
 	b := &s.batch
-	record, err := s.taskRecord(t, b.buf[b.end:b.end])
+	record, err := t.record(s, b.buf[b.end:b.end])
 	if err == nil && len(record) > 0 {
 		b.end += len(record)
 		b.n++
@@ -142,8 +142,8 @@ func (s *Store) stageTask(t *task) error {
 	return err
 }
 
-// taskRecord checks a task, and appends its record to buf, which is empty.
-func (s *Store) taskRecord(t *task, buf []byte) ([]byte, error) {
+// record checks the task against a store, and appends its record to buf, which is empty.
+func (t *task) record(s *Store, buf []byte) ([]byte, error) {
 	s.mu.RLock()
 	v := s.holderOf(t.volume)
 	var size, tail uint64
@@ -194,7 +194,7 @@ func (s *Store) taskRecord(t *task, buf []byte) ([]byte, error) {
 	return s.snapshotTask(t, v, buf)
 }
 
-// metaRecord is taskRecord for a new meta of v. The next operation of v follows the one that the meta names.
+// metaRecord is record for a new meta of v. The next operation of v follows the one that the meta names.
 func (t *task) metaRecord(v *Volume, buf []byte) ([]byte, error) {
 	m := t.meta
 	if m == nil {

@@ -10,9 +10,9 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// difference is where a snapshot may differ from the base that it is forged of (Y7). Versions name chunks. Random writes
-// change a few blocks in each, so the owner narrows them down where it can. Each chunk keeps one block at least: its
-// version has to move, even if it has been changed back (Y11).
+// difference is where a snapshot may differ from the base that it is forged of (Y7). Versions name chunks. Random
+// writes change a few blocks in each, so the owner narrows them down where it can. Each chunk keeps one block at least:
+// its version has to move, even if it has been changed back (Y11).
 type difference struct {
 	chunks []uint32      // to compare as a whole; ascending until they are narrowed down
 	listed []chunkBlocks // of the other chunks
@@ -48,8 +48,8 @@ func (d *difference) narrowByList(mu *sync.Mutex, list *blockSet, blocks uint64)
 	d.chunks = whole
 }
 
-// narrowByMaps replaces chunks by the blocks in which the maps of a base and a snapshot differ. A chunk stays if most of
-// it differs. If the maps cannot be compared all chunks stay, and comparing these meets the cause.
+// narrowByMaps replaces chunks by the blocks in which the maps of a base and a snapshot differ. A chunk stays if most
+// of it differs. If the maps cannot be compared all chunks stay, and comparing these meets the cause.
 func (d *difference) narrowByMaps(ctx context.Context, pool SnapshotPool, base vol.ID, x SnapshotCopy) {
 	sets := make([]blockBits, len(d.chunks))
 	runs := make([]lsfs.Extent, 0, 1024)

@@ -65,8 +65,8 @@ func (f *forgery) make(older, younger SnapshotCopy) error {
 	return f.fill(&d)
 }
 
-// narrowByVolume is narrowByMaps for the volume, which moves on. Our map tells what the base has only in chunks that have
-// not changed lately, so the versions are read after it.
+// narrowByVolume is narrowByMaps for the volume, which moves on. Our map tells what the base has only in chunks that
+// have not changed lately, so the versions are read after it.
 func (f *forgery) narrowByVolume(d *difference) {
 	if len(d.chunks) == 0 {
 		return
@@ -156,7 +156,7 @@ func (f *forgery) begin(base vol.ID) error {
 	return err
 }
 
-// fill makes the snapshot that is being forged equal to ours, and seals it.
+// fill makes the snapshot that is being forged equal to ours, and seals it (Y7).
 func (f *forgery) fill(d *difference) error {
 	s, x := f.s, f.x
 	s.total.Add(int64(d.blocks()) * blockSize)

@@ -97,6 +97,11 @@ type Node struct {
 	missedRoom atomic.Int64 // chunks that the lists of missed blocks may still have
 	notes      notes        // of these lists
 
+	features
+}
+
+// features are the messages that all nodes of the cluster know.
+type features struct {
 	carryLost  atomic.Bool // see CarryLost
 	sendMissed atomic.Bool // see SendMissed
 	sendSparse atomic.Bool // see SendSparse

@@ -67,8 +67,8 @@ func (f *filling) comparePlaces(ctx context.Context, c chunked, meta []byte) (ne
 	return f.lacks(ctx, sc.Fingerprints, have), slices.Contains(have, unreadable), nil
 }
 
-// arrival is a parcel at the replica.
-type arrival struct {
+// unpacked is a parcel as the replica has it.
+type unpacked struct {
 	at   []vol.BlockNo
 	sc   wire.SyncChunk
 	sent [wire.ChunkBlocks]*dedup.Block // by index of at
@@ -76,8 +76,8 @@ type arrival struct {
 }
 
 // unpack decodes a parcel for a copy or a snapshot.
-func unpack(ctx context.Context, c fingerprinted, meta, data []byte) (p *arrival, err error) {
-	p = &arrival{}
+func unpack(ctx context.Context, c fingerprinted, meta, data []byte) (p *unpacked, err error) {
+	p = &unpacked{}
 	if p.at, p.sc, err = places(meta, data); err != nil {
 		return nil, err
 	}
@@ -137,7 +137,7 @@ func (f *filling) applyPlaces(ctx context.Context, c Copy, meta, data []byte) er
 // version moves even when no block differs. The owner has changed the chunk since the common point, and maybe changed
 // it back. A snapshot or a third copy may have what it held in between, and only the version tells (Y1). Blocks that
 // the stream has brought are left out: the stream has moved the version.
-func (p *arrival) due(brought []bool) []bool {
+func (p *unpacked) due(brought []bool) []bool {
 	store := make([]bool, len(p.at))
 	moved := ^vol.BlockNo(0) // the last chunk whose version moves
 	for i, b := range p.at {
@@ -152,7 +152,7 @@ func (p *arrival) due(brought []bool) []bool {
 
 // placeWorks builds an operation for each run of blocks that are to be stored in target, which is c. They are
 // relaxed as in apply: the copy is mixed until SyncEnd, and a snapshot counts from SnapSeal on (Y9).
-func (f *filling) placeWorks(ctx context.Context, c chunked, target vol.ID, p *arrival,
+func (f *filling) placeWorks(ctx context.Context, c chunked, target vol.ID, p *unpacked,
 	store []bool) (works []*work, err error) {
 	at := p.at
 	blocks, pins := make([]dedup.Block, len(at)), make([]lsfs.BID, len(at)) // of all works

@@ -46,7 +46,8 @@ func (b *bench) absenceTable(ctx context.Context) (string, error) {
 	return b.absences(ctx, writers{mib: b.sizeMiB, depth: 32, luns: []int{b.volume.LUN}})
 }
 
-// deepAbsenceTable is absenceTable for many hosts with long queues, whose writes take longer than resync-latency anyway.
+// deepAbsenceTable is absenceTable for many hosts with long queues, whose writes take longer than resync-latency
+// anyway.
 func (b *bench) deepAbsenceTable(ctx context.Context) (string, error) {
 	const sessions, depth = 32, 64
 	return b.absences(ctx, writers{mib: b.sizeMiB, depth: depth, luns: []int{b.volume.LUN}, sessions: sessions})

@@ -63,7 +63,8 @@ const (
 	LevelMissed = 11
 	// LevelFamilies is the first level at which nodes write pools of root version 6.
 	LevelFamilies = 12
-	// levelRareEvents is the first level at which the list of events has gaps. Older programs find an event by its place.
+	// levelRareEvents is the first level at which the list of events has gaps. Older programs find an event by its
+	// place.
 	levelRareEvents = 13
 	// LevelSparse is the first level at which resyncs send single blocks of snapshots (Y7), and leave holes out (Y13).
 	LevelSparse = 13
