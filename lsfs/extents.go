@@ -74,6 +74,7 @@ func (v *Volume) Extents(ctx context.Context, start, end vol.BlockNo, dst []Exte
 			return dst, nil
 		}
 		if missing != 0 {
+			s.fetchLeaves(&v.mapTree, at, uint64(end))
 			if err := s.pg.Fault(missing, false); err != nil {
 				return dst, err
 			}

@@ -93,6 +93,18 @@ func (s *state) fetchPages(n int, walk func(i int) (missing uint32)) {
 	})
 }
 
+// leavesAhead is how many leaves a walk along a tree reads at once.
+const leavesAhead = 64
+
+// fetchLeaves is fetchPages for the next leaves of a tree of words, from index i on and before end.
+func (s *state) fetchLeaves(t *pages.Tree, i, end uint64) {
+	first := i >> pages.WordShift
+	s.fetchPages(int(min((end-1)>>pages.WordShift-first+1, leavesAhead)), func(k int) (missing uint32) {
+		_, _, missing, _ = s.pg.Lookup(*t, pages.WordShift, (first+uint64(k))<<pages.WordShift)
+		return missing
+	})
+}
+
 // appendPage adds a page to a list, unless it is 0 or the last one there.
 func appendPage(list []uint32, page uint32) []uint32 {
 	if page == 0 || len(list) > 0 && list[len(list)-1] == page {

@@ -145,3 +145,47 @@ func TestPagesAreReadTogether(t *testing.T) {
 		})
 	}
 }
+
+// TestWalksReadAhead: a resync asks a node that has just started for the versions and extents of a whole volume. Their
+// pages are read side by side. The time is simulated.
+func TestWalksReadAhead(t *testing.T) {
+	oneClient(t)
+	synctest.Test(t, func(t *testing.T) {
+		const leaves, apart = 4 * leavesAhead, ChunkBlocks * format.WordsPerPage // blocks of a leaf of versions
+		r := newRig(t, 1, 64<<20)
+		slow := new(atomic.Bool)
+		r.cfg.OpenDevice = func(path string) (device.Device, error) {
+			d, err := r.open(path)
+			return remote{d, slow}, err
+		}
+		s := r.start()
+		defer mustClose(t, s)
+		wide, dense := mustCreate(t, s, 1, leaves*apart), mustCreate(t, s, 2, leaves*format.WordsPerPage)
+		c := newClient(t, s)
+		for i := range uint64(leaves) {
+			c.must(c.write(1, vol.Seq(i+1), vol.BlockNo(i*apart), small(1)))
+			c.must(c.write(2, vol.Seq(i+1), vol.BlockNo(i*format.WordsPerPage), small(1)))
+		}
+		if err := s.checkpoint(); err != nil {
+			t.Fatal(err)
+		}
+		slow.Store(true)
+		for name, walk := range map[string]func() (found int, err error){
+			"versions": func() (int, error) {
+				chunks, err := wide.ChangedChunks(t.Context(), 0)
+				return len(chunks), err
+			},
+			"extents": func() (int, error) {
+				runs, err := dense.Extents(t.Context(), 0, vol.BlockNo(dense.Blocks()), make([]Extent, 0, 2*leaves))
+				return len(runs) / 2, err
+			},
+		} {
+			evict(s)
+			began := time.Now()
+			found, err := walk()
+			if took := time.Since(began); err != nil || found != leaves || took == 0 || leaves/4*remoteTime < took {
+				t.Errorf("%s: %d found in %v (%v)", name, found, took, err)
+			}
+		}
+	})
+}

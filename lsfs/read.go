@@ -400,6 +400,7 @@ func (v *Volume) eachVersion(ctx context.Context, first, end uint64, f func(chun
 		}
 		s.mu.RUnlock()
 		if missing != 0 {
+			s.fetchLeaves(&v.versions, c, end)
 			if err := s.pg.Fault(missing, false); err != nil {
 				return err
 			}
