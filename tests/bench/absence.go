@@ -59,7 +59,11 @@ func (b *bench) largeAbsenceTable(ctx context.Context) (string, error) {
 	if err := b.setUpLarge(ctx); err != nil {
 		return "", err
 	}
-	return b.absences(ctx, writers{mib: b.largeGiB << 10, depth: 32, luns: []int{b.volume.LUN},
+	large, err := b.cluster.Volume(ctx, volumeName)
+	if err != nil {
+		return "", err
+	}
+	return b.absences(ctx, writers{mib: b.largeGiB << 10, depth: 32, luns: []int{large.LUN},
 		flags: []string{"--compress", sizeZeros}, snapshots: b.rows == snapAbsenceRows})
 }
 
