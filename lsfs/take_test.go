@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
@@ -100,21 +101,22 @@ func TestClaimsKeepOrder(t *testing.T) {
 			&Op{Kind: OpUnmap, Volume: 1, ID: first, Start: 50, Count: 1}, ErrRange},
 		"claim comes second": {&Op{Kind: OpEpoch, Volume: 1, ID: first},
 			(&task{kind: taskDelete, volume: 1}).op(), nil},
-		"source of a clone": {(&task{kind: taskDelete, volume: 1}).op(),
-			&Op{Kind: OpClone, Volume: 2, ID: first, Count: 1, Source: 1}, ErrRange},
+		"source of a clone": {(&task{kind: taskResize, volume: 1, blocks: 10}).op(),
+			&Op{Kind: OpClone, Volume: 2, ID: first, Count: 1, Source: 1, SourceStart: 50}, ErrRange},
 		"new snapshot":     {snapshot(), (&task{kind: taskForget, volume: 9}).op(), nil},
 		"base of a volume": {snapshot(), (&task{kind: taskFrom, volume: 3, blocks: 100, base: 9}).op(), nil},
 		"base is the first": {(&task{kind: taskForge, volume: 9, of: 1, base: 1, blocks: 100}).op(),
 			&Op{Kind: OpUnmap, Volume: 1, ID: first, Count: 1}, nil},
 	} {
-		t.Run(name, func(t *testing.T) {
+		// In simulated time the steps of the trimmer bring no flush meanwhile.
+		synctest.Test(t, func(t *testing.T) {
 			s := newRig(t, 1, 32<<20).start()
 			defer mustClose(t, s)
 			mustCreate(t, s, 1, 100)
 			mustCreate(t, s, 2, 100)
 			errs, flushes := atOneTime(s, tt.first, tt.second)
 			if errs[0] != nil || !errors.Is(errs[1], tt.want) || tt.want == nil && flushes != 2 {
-				t.Errorf("%v after %d flushes, want %v", errs, flushes, tt.want)
+				t.Errorf("%s: %v after %d flushes, want %v", name, errs, flushes, tt.want)
 			}
 			mustCheck(t, s)
 		})

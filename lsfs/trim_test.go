@@ -115,7 +115,9 @@ func TestDeletionLeavesTime(t *testing.T) {
 
 // TestFreeingNeedsNoFlush: the steps that free a deleted volume wait for no flush. A power cut takes them back, and the
 // next start frees the volume again.
-func TestFreeingNeedsNoFlush(t *testing.T) {
+func TestFreeingNeedsNoFlush(t *testing.T) { synctest.Test(t, freeingNeedsNoFlush) }
+
+func freeingNeedsNoFlush(t *testing.T) {
 	ctx := context.Background()
 	r := newRig(t, 1, 32<<20)
 	r.opts = neverFlush
