@@ -629,7 +629,7 @@ func (d *driver) op(m *site, id vol.ID) (*Op, *siteVolume) {
 	return op, v
 }
 
-// claim makes a task or a snapshot for a batch, and what it makes of the model.
+// claim returns a task or a snapshot for a batch, and the model after it.
 func (d *driver) claim(m *site) (*Op, *site) {
 	ids, snaps := m.ids(), slices.Sorted(maps.Keys(m.snaps))
 	id := ids[d.claims.IntN(len(ids))]

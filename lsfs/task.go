@@ -194,7 +194,7 @@ func (t *task) record(s *Store, buf []byte) ([]byte, error) {
 	return s.snapshotTask(t, v, buf)
 }
 
-// metaRecord is record for a new meta of v. The next operation of v follows the one that the meta names.
+// metaRecord is record for a new meta of v. The next operation of v follows the meta's Durable.
 func (t *task) metaRecord(v *Volume, buf []byte) ([]byte, error) {
 	m := t.meta
 	if m == nil {

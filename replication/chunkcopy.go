@@ -75,33 +75,27 @@ type chunkJob struct {
 // copyChunk makes one chunk of the replica's copy equal to ours (Y4).
 func (s *resync) copyChunk(c Copy, chunk uint32, locked bool) error {
 	start, end := chunkRange(chunk, c.Blocks())
-	if locked {
-		if err := s.takeOff(); err != nil {
-			return err
-		}
-		defer s.flying.Add(-1)
-	}
 	return s.carry(&chunkJob{s: s, origin: origin{source: c}, start: start, end: end,
 		sc: wire.SyncChunk{Chunk: chunk}}, locked)
 }
 
-// copySnapshotChunk makes one chunk of the snapshot that the replica is forging equal to that of x. live: hosts
-// are served, and it gives way to them.
+// copySnapshotChunk makes one chunk of the snapshot that the replica is forging equal to that of x.
 func (s *resync) copySnapshotChunk(x SnapshotCopy, chunk uint32, live bool) error {
 	start, end := chunkRange(chunk, x.Blocks())
+	return s.carry(&chunkJob{s: s, origin: origin{source: x, snapshot: x.ID()}, start: start, end: end,
+		sc: wire.SyncChunk{Chunk: chunk}}, live)
+}
+
+// carry surveys a chunk and sends it. live: hosts are served, so the chunk waits for its turn. The copy then takes
+// writes, so the range of one of its chunks is locked while that is sent (Y4).
+func (s *resync) carry(j *chunkJob, live bool) error {
 	if live {
 		if err := s.takeOff(); err != nil {
 			return err
 		}
 		defer s.flying.Add(-1)
 	}
-	return s.carry(&chunkJob{s: s, origin: origin{source: x, snapshot: x.ID()}, start: start, end: end,
-		sc: wire.SyncChunk{Chunk: chunk}}, false)
-}
-
-// carry surveys a chunk and sends it. locked: the chunk is in a copy that takes writes, so its range is
-// locked while it is sent (Y4).
-func (s *resync) carry(j *chunkJob, locked bool) error {
+	locked := live && j.snapshot == 0
 	j.room = chunkRooms.Get().(*chunkRoom)
 	s.v.node.throttle.charge(chunkCost)
 	if err := j.survey(j.room.fps[:j.end-j.start]); err != nil {
@@ -139,6 +133,7 @@ func (s *resync) carry(j *chunkJob, locked bool) error {
 		return err
 	}
 	chunkRooms.Put(j.room)
+	s.done.Add(chunkBytes)
 	return nil
 }
 

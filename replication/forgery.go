@@ -1,13 +1,10 @@
 package replication
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/replication/link"
@@ -16,8 +13,8 @@ import (
 )
 
 // forgery is the owner's side of forging one snapshot at a replica (Y7); forge.go has the other side. The snapshot
-// begins as a base that the replica has: another snapshot, or the volume itself. Only what has changed between the two
-// is compared, and only contents that the replica's pool lacks are sent.
+// begins as a base that the replica has: another snapshot, or the volume itself. The owner compares the difference
+// between the two, and sends the contents that the replica's pool lacks.
 type forgery struct {
 	s    *resync
 	c    Copy
@@ -163,7 +160,9 @@ func (f *forgery) fill(d *difference) error {
 	again, err := s.sendMissed(origin{x, x.ID(), x.Point().Seq}, d.listed)
 	if err == nil {
 		s.total.Add(int64(len(again)) * chunkBytes)
-		err = f.copyChunks(append(d.chunks, again...))
+		err = s.eachChunk(append(d.chunks, again...), func(chunk uint32) error {
+			return s.copySnapshotChunk(x, chunk, f.live)
+		})
 	}
 	var bad *badBlock
 	if errors.As(err, &bad) {
@@ -174,24 +173,4 @@ func (f *forgery) fill(d *difference) error {
 		_, err = s.call(wire.SnapSeal, wire.AppendSeal(nil, uint64(x.ID()), x.Point()), nil)
 	}
 	return err
-}
-
-func (f *forgery) copyChunks(chunks []uint32) error {
-	s := f.s
-	s.compared.Add(int64(len(chunks)))
-	g, ctx := errgroup.WithContext(s.ctx)
-	g.SetLimit(quietChunks)
-	for _, chunk := range chunks {
-		if ctx.Err() != nil {
-			break
-		}
-		g.Go(func() error {
-			err := s.copySnapshotChunk(f.x, chunk, f.live)
-			if err == nil {
-				s.done.Add(chunkBytes)
-			}
-			return err
-		})
-	}
-	return cmp.Or(g.Wait(), s.ctx.Err()) // a cancelled ctx leaves chunks that were not copied
 }

@@ -9,10 +9,10 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// withoutHoles takes out of chunks those that are holes in both copies (Y13), and returns the first block of each. That
-// is sent like a missed block, so that the chunk's version moves. It looks only if all of the volume has to be
-// compared: a clone, or a volume after a rollback, has a version for each chunk, however thin it is. The live stream is
-// open.
+// withoutHoles removes a chunk from the list if it is a hole in both copies (Y13). holes has the first block of each
+// such chunk: it is sent like a missed block, so that the chunk's version moves. Only a list of the whole volume is
+// looked at. A clone, or a volume after a rollback, has a version for each chunk, however thin it is. The live stream
+// must be open.
 func (s *resync) withoutHoles(c Copy, from vol.Seq, chunks []uint32) (rest []uint32, holes []chunkBlocks) {
 	blocks := c.Blocks()
 	if !s.v.node.sendSparse.Load() || s.mirrored <= from || !replaced(chunks, blocks) {

@@ -399,8 +399,8 @@ func TestCopyGoesInARollback(t *testing.T) {
 	}
 }
 
-// A replica that is removed and added at once is filled anew, with its snapshots: that is the remedy for one that
-// differs. Nobody has deleted the old ones meanwhile.
+// Removing and adding a replica is the remedy for a copy that differs. So it gets new snapshots too, even if the node
+// has not deleted the old ones yet.
 func TestAddedAgainHasNewSnapshots(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)

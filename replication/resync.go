@@ -338,6 +338,20 @@ func (s *resync) mirror(c Copy) error {
 
 func (s *resync) copyChunks(c Copy, chunks []uint32, locked bool) error {
 	s.total.Add(int64(len(chunks)) * chunkBytes)
+	return s.eachChunk(chunks, func(chunk uint32) error {
+		err := s.copyChunk(c, chunk, locked)
+		if err == nil && s.rest != nil {
+			s.rest.done(chunk)
+		}
+		if locked && s.lost.add(chunk, err) {
+			return nil // copy the other chunks first
+		}
+		return err
+	})
+}
+
+// eachChunk calls f for chunks of the copy or of a snapshot, side by side, until one call fails.
+func (s *resync) eachChunk(chunks []uint32, f func(chunk uint32) error) error {
 	s.compared.Add(int64(len(chunks)))
 	g, ctx := errgroup.WithContext(s.ctx)
 	g.SetLimit(quietChunks)
@@ -345,19 +359,7 @@ func (s *resync) copyChunks(c Copy, chunks []uint32, locked bool) error {
 		if ctx.Err() != nil {
 			break
 		}
-		g.Go(func() error {
-			err := s.copyChunk(c, chunk, locked)
-			if err == nil {
-				s.done.Add(chunkBytes)
-				if s.rest != nil {
-					s.rest.done(chunk)
-				}
-			}
-			if locked && s.lost.add(chunk, err) {
-				return nil // copy the other chunks first
-			}
-			return err
-		})
+		g.Go(func() error { return f(chunk) })
 	}
 	return cmp.Or(g.Wait(), s.ctx.Err()) // a cancelled ctx leaves chunks that were not copied
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // snapshots makes the replica's snapshots equal to the owner's (Y7), once the replica's content is. It
-// drops snapshots that only the replica has. It forges those that the replica lacks, newest first: going
+// drops snapshots that only the replica has. It forges the missing snapshots, newest first: going
 // back from the volume, each old content is sent once, whatever the replica's index knows.
 // Snapshots that both have are not compared: they came from the same stream or were compared when they
 // were forged. Forged ones survive an interruption.

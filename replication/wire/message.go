@@ -72,7 +72,7 @@ const (
 	MissedCompare Method = 22
 	MissedApply   Method = 23
 	// SnapMissedCompare and SnapMissedApply are the same for a snapshot that is being forged. Meta: its id, u64, then
-	// as above; the SyncChunk has the version that the chunks get. Only in clusters of feature level 13 and up.
+	// as above; the chunks get the version of the SyncChunk. Only in clusters of feature level 13 and up.
 	SnapMissedCompare Method = 24
 	SnapMissedApply   Method = 25
 	// Mapped asks for the chunks of the copy that are not holes, without the annex (Y13). Reply: as for Changed. Only
