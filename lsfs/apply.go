@@ -17,7 +17,7 @@ import (
 // changed. held says that the caller has already done this.
 func (s *state) apply(r format.Record, held bool, from uint64, cut func(done uint64) error) error {
 	switch r.Kind {
-	case format.RecordUnmap, format.RecordTrim:
+	case format.RecordUnmap, format.RecordClear, format.RecordTrim:
 		return s.applyUnmap(r, from, cut)
 	case format.RecordClone:
 		return s.applyClone(r, from, cut)

@@ -33,7 +33,7 @@ func (s *Store) stage(op *Op, refuse bool) error {
 	if err == nil && (to.copies > 0 || s.detaches(to.volume, op)) {
 		err = s.stageReferences(to.volume, op)
 	}
-	if err == nil && (op.Kind == OpWrite || op.Kind == OpCopy) {
+	if err == nil && op.Kind.fills() {
 		err = s.stageRoom(&to, op, &was, refuse)
 	}
 	if err != nil {
@@ -51,7 +51,7 @@ func (s *Store) stage(op *Op, refuse bool) error {
 	if op.Kind == OpRollback {
 		b.n++ // the record with the size
 	}
-	if op.Kind != OpCopy && !to.volume.bare {
+	if !op.Kind.Aside() && !to.volume.bare {
 		to.volume.built = op.ID.Seq
 	}
 	return nil
@@ -77,7 +77,7 @@ func (s *Store) look(op *Op) (aim, error) {
 		if op.Kind == OpWrite {
 			inside = inside && start < blocks
 		}
-		if inside && (op.Kind == OpWrite || op.Kind == OpCopy || op.Kind == OpUnmap) {
+		if inside && (op.Kind.fills() || op.Kind.empties()) {
 			copies = s.sharedEdges(v, start, end)
 			crowded = copies > 0 && s.pg.Crowded(v.mapTree, start, end, s.parentsLast)
 		}
@@ -88,9 +88,9 @@ func (s *Store) look(op *Op) (aim, error) {
 		return aim{}, fmt.Errorf("volume %d: %w", op.Volume, ErrNoVolume)
 	case crowded:
 		return aim{}, fmt.Errorf("volume %d: a copy of shared metadata: %w", op.Volume, ErrReferences)
-	case op.Kind != OpCopy && !v.bare && op.ID.Seq != v.built+1:
+	case !op.Kind.Aside() && !v.bare && op.ID.Seq != v.built+1:
 		return aim{}, fmt.Errorf("volume %d: seq %d, expected %d: %w", op.Volume, op.ID.Seq, v.built+1, ErrGap)
-	case !inside && (op.Kind == OpWrite || op.Kind == OpCopy || op.Kind == OpUnmap || op.Kind == OpClone):
+	case !inside && op.changesBlocks():
 		return aim{}, fmt.Errorf("volume %d block %d+%d of %d: %w", op.Volume, op.Start, op.Count, blocks, ErrRange)
 	}
 	return aim{v, copies}, nil
@@ -100,7 +100,7 @@ func (s *Store) look(op *Op) (aim, error) {
 func (s *Store) stageRecord(to *aim, op *Op, at []byte, refuse bool) error {
 	head := format.OpHead{Volume: uint64(op.Volume), Epoch: uint64(op.ID.Epoch), Seq: uint64(op.ID.Seq)}
 	switch op.Kind {
-	case OpWrite, OpCopy, OpUnmap, OpClone:
+	case OpWrite, OpCopy, OpUnmap, OpClear, OpClone:
 		head.Start, head.Count = uint64(op.Start), op.Count
 	case OpState:
 		head.Count = uint32(len(op.State))
@@ -120,7 +120,7 @@ func (s *Store) stageRecord(to *aim, op *Op, at []byte, refuse bool) error {
 		err = s.stageSnapshot(to.volume, op)
 	case OpWrite, OpCopy:
 		err = s.stageBlocks(to.volume, op, at[format.OpFixed:])
-	case OpUnmap:
+	case OpUnmap, OpClear:
 		return s.stageUnmap(to.volume, uint64(op.Start), uint64(op.Count))
 	}
 	if err != nil {
@@ -165,7 +165,7 @@ func (s *Store) unstage(was *mark) {
 // stageCopies checks an operation that has to copy shared pages: there must be room for the copies. In a full pool only
 // an unmap may make copies, until half of the reserve is used up.
 func (s *Store) stageCopies(op *Op, refuse bool) error {
-	if refuse && (op.Kind != OpUnmap || s.segs.Free() <= reserveSegments/2) {
+	if refuse && (!op.Kind.empties() || s.segs.Free() <= reserveSegments/2) {
 		s.stats.spaceRefused.Add(1)
 		return fmt.Errorf("volume %d: a copy of shared metadata: %w", op.Volume, ErrNoSpace)
 	}

@@ -164,7 +164,7 @@ func (s *Store) runBatch(refuse bool) {
 			op.err = s.Failure()
 		}
 		if op.err == nil {
-			s.gaps.offer(op.Kind == OpWrite || op.Kind == OpCopy || op.Kind == OpUnmap)
+			s.gaps.offer(op.Kind.fills() || op.Kind.empties())
 			op.err = s.stage(op, refuse)
 		}
 	}
@@ -174,7 +174,7 @@ func (s *Store) runBatch(refuse bool) {
 		dirty := s.pg.DirtyPages()
 		b.relaxed = true
 		for _, op := range b.ops {
-			b.relaxed = b.relaxed && (op.err != nil || op.Relaxed && (op.Kind == OpWrite || op.Kind == OpCopy))
+			b.relaxed = b.relaxed && (op.err != nil || op.Relaxed && op.Kind.fills())
 		}
 		err := s.write()
 		if err == nil {

@@ -197,7 +197,7 @@ func (d *dumper) segments(each bool) {
 
 var recordNames = map[format.RecordKind]string{
 	format.RecordWrite: "write", format.RecordUnmap: "unmap", format.RecordEpoch: "epoch", format.RecordState: "state",
-	format.RecordCopy: "copy", format.RecordClone: "clone",
+	format.RecordCopy: "copy", format.RecordClear: "clear", format.RecordClone: "clone",
 	format.RecordCreate: "create", format.RecordDelete: "delete", format.RecordGone: "gone",
 	format.RecordResize: "resize", format.RecordTrim: "trim", format.RecordMeta: "meta",
 	format.RecordSnapshot: "snapshot", format.RecordRollback: "rollback", format.RecordShed: "shed",
@@ -266,7 +266,7 @@ func (d *dumper) record(r format.Record) {
 			fmt.Fprintf(d.w, "      block %d: %s, identity %d at %s, %s\n", h.Start+uint64(i), kind, e.BID,
 				place(e.Addr), formOf(e.Encoding, e.Len, e.Index))
 		}
-	case format.RecordUnmap, format.RecordEpoch, format.RecordState:
+	case format.RecordUnmap, format.RecordClear, format.RecordEpoch, format.RecordState:
 		h := r.Op()
 		fmt.Fprintf(d.w, "    %s: volume %d blocks %d+%d, epoch %d seq %d\n", name, h.Volume, h.Start, h.Count, h.Epoch,
 			h.Seq)

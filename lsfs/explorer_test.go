@@ -599,9 +599,15 @@ func (d *driver) op(m *site, id vol.ID) (*Op, *siteVolume) {
 		n := d.long([]int{1 + rng.IntN(8), 1 + rng.IntN(600), 512, 1200}[rng.IntN(4)])
 		start, n := d.place(v, rng.IntN(3) == 0, n)
 		op.Kind, op.Start, op.Count = OpUnmap, start, uint32(n)
-		v.unmap(start, uint64(n), op.ID.Seq)
-		if start == AnnexStart && n == annexExplored {
+		switch {
+		case start == AnnexStart && n == annexExplored:
 			op.Count = 3 * unmapSlice // to be applied in slices
+			v.unmap(start, uint64(n), op.ID.Seq)
+		case k == 13:
+			op.Kind = OpClear
+			v.put(start, make([]uint16, n), op.ID.Seq)
+		default:
+			v.unmap(start, uint64(n), op.ID.Seq)
 		}
 	case k < 18:
 		from := id
@@ -623,7 +629,7 @@ func (d *driver) op(m *site, id vol.ID) (*Op, *siteVolume) {
 		op.Kind, op.State = OpState, fmt.Appendf(nil, "state %d", rng.Uint32())
 		v.meta.State = op.State
 	}
-	if op.Kind != OpCopy {
+	if !op.Kind.Aside() {
 		v.meta.Durable = op.ID
 	}
 	return op, v

@@ -1,6 +1,7 @@
 package lsfs
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -92,4 +93,40 @@ func addExtent(dst []Extent, blocks uint64, mapped bool) (_ []Extent, full bool)
 		return dst, true
 	}
 	return append(dst, Extent{Blocks: blocks, Mapped: mapped}), false
+}
+
+// emptyHold is how many chunks EmptyChunks looks up under one hold of the lock.
+const emptyHold = 1024
+
+// EmptyChunks returns those of the chunks that are holes. It reads no leaf of the map, so it misses a hole that shares
+// its leaf with data. ErrRange: a chunk is neither in the volume nor in its annex.
+func (v *Volume) EmptyChunks(ctx context.Context, chunks []uint32) (empty []uint32, err error) {
+	s := v.s
+	for len(chunks) > 0 {
+		if err := cmp.Or(s.Failure(), ctx.Err()); err != nil {
+			return nil, err
+		}
+		var missing uint32
+		s.mu.RLock()
+		for n := 0; n < emptyHold && len(chunks) > 0; n++ {
+			var leaf uint32
+			first := uint64(chunks[0]) << chunkShift
+			leaf, missing, _, _ = s.pg.LeafOf(v.mapTree, first)
+			if err = v.present(first, 1); err != nil || missing != 0 {
+				break
+			}
+			if leaf == 0 {
+				empty = append(empty, chunks[0])
+			}
+			chunks = chunks[1:]
+		}
+		s.mu.RUnlock()
+		if err == nil && missing != 0 {
+			err = s.pg.Fault(missing, false)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("chunk %d of volume %d: %w", chunks[0], v.id, err)
+		}
+	}
+	return empty, nil
 }

@@ -41,8 +41,7 @@ func (s *state) prefetchSome(ops []*Op, bids *allotter) {
 				break // the next round goes on
 			}
 			v := s.volumes[op.Volume]
-			if op.err != nil || v == nil || op.Kind != OpWrite && op.Kind != OpCopy ||
-				!v.holds(uint64(op.Start), uint64(op.Count)) {
+			if op.err != nil || v == nil || !op.Kind.fills() || !v.holds(uint64(op.Start), uint64(op.Count)) {
 				continue
 			}
 			s.ways.toVersion(v, uint64(op.Start))

@@ -44,7 +44,7 @@ func (s *state) foreseeApply(b *batch) {
 	s.ways.reset()
 	for _, op := range b.ops {
 		v := s.volumes[op.Volume]
-		if op.err != nil || v == nil || op.Kind != OpWrite && op.Kind != OpCopy {
+		if op.err != nil || v == nil || !op.Kind.fills() {
 			continue
 		}
 		s.ways.toVersion(v, uint64(op.Start))

@@ -42,7 +42,17 @@ const (
 	// While blocks behind the snapshot's end are still being freed, Volume gets the snapshot's size instead; Resize
 	// then waits for them. The operation fails with ErrNoVolume if the snapshot does not exist.
 	OpRollback OpKind = 8
+	// OpClear is to OpUnmap what OpCopy is to OpWrite. Every chunk that it touches gets the version ID.Seq, also one
+	// that was a hole before.
+	OpClear OpKind = 9
 )
+
+// Aside says whether operations of this kind stand outside the stream of their volume, without a number of their own.
+func (k OpKind) Aside() bool { return k == OpCopy || k == OpClear }
+
+// fills and empties say whether operations of this kind replace a range by the blocks that they bring, or by holes.
+func (k OpKind) fills() bool   { return k == OpWrite || k == OpCopy }
+func (k OpKind) empties() bool { return k == OpUnmap || k == OpClear }
 
 // ClonedBlocksMax bounds the blocks of one OpClone: 64 MiB.
 const ClonedBlocksMax = 16 << 10
@@ -112,5 +122,5 @@ type Op struct {
 
 // changesBlocks says whether the operation changes the map of a volume block by block.
 func (op *Op) changesBlocks() bool {
-	return op.Kind == OpWrite || op.Kind == OpCopy || op.Kind == OpUnmap || op.Kind == OpClone
+	return op.Kind.fills() || op.Kind.empties() || op.Kind == OpClone
 }

@@ -115,7 +115,7 @@ func (s *Store) inspect(op *Op) {
 			fail("%d bytes of state", len(op.State))
 			return
 		}
-	case OpUnmap:
+	case OpUnmap, OpClear:
 		if op.Count == 0 {
 			fail("unmap of nothing")
 			return

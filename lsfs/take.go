@@ -66,7 +66,7 @@ func (s *Store) take() {
 // be cut between two of them.
 func (op *Op) alone(most *portions) bool {
 	switch op.Kind {
-	case OpUnmap:
+	case OpUnmap, OpClear:
 		return uint64(op.Count) > most.unmap
 	case OpClone:
 		return uint64(op.Count) > most.clone

@@ -47,8 +47,11 @@ func (s *state) applyUnmap(r format.Record, from uint64, cut func(done uint64) e
 			return err
 		}
 		s.mu.Lock()
-		if r.Kind == format.RecordUnmap {
+		switch r.Kind {
+		case format.RecordUnmap:
 			s.stampMapped(v, i, stop, h.Seq)
+		case format.RecordClear:
+			s.stamp(v, i, stop, h.Seq)
 		}
 		s.unshare(v, i, stop, false)
 		for at := i; at < stop; {
@@ -64,7 +67,7 @@ func (s *state) applyUnmap(r format.Record, from uint64, cut func(done uint64) e
 				s.setWord(v, at, 0)
 			}
 		}
-		if r.Kind != format.RecordUnmap {
+		if r.Kind == format.RecordTrim {
 			for c := (i + ChunkBlocks - 1) >> chunkShift; c<<chunkShift < stop; c++ {
 				if data, _, _, _ := s.pg.Lookup(v.versions, pages.WordShift, c); data != nil &&
 					format.Word(data, int(c)&(format.WordsPerPage-1)) != 0 {
@@ -75,12 +78,10 @@ func (s *state) applyUnmap(r format.Record, from uint64, cut func(done uint64) e
 		}
 		i = stop
 		if i == end {
-			if v.bare && r.Kind == format.RecordUnmap {
-				// The unmap makes holes in a snapshot that is being forged. It is not an operation with a number of
-				// its own.
-			} else if r.Kind == format.RecordUnmap {
+			switch {
+			case r.Kind == format.RecordUnmap && !v.bare: // in a snapshot that is being forged it has no number
 				v.meta.Durable = vol.OpID{Epoch: vol.Epoch(h.Epoch), Seq: vol.Seq(h.Seq)}
-			} else {
+			case r.Kind == format.RecordTrim:
 				v.tailEnd = min(v.tailEnd, max(h.Start, v.size.Load()))
 			}
 			s.mu.Unlock()

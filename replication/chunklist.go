@@ -111,6 +111,12 @@ func union(a, b []uint32, blocks uint64) []uint32 {
 	})
 }
 
+// among returns true if an ascending list has a chunk.
+func among(chunks []uint32, chunk uint32) bool {
+	_, found := slices.BinarySearch(chunks, chunk)
+	return found
+}
+
 // replaced returns true if a list of changed chunks names the whole volume, as after a rollback.
 func replaced(chunks []uint32, blocks uint64) bool {
 	all := (blocks + wire.ChunkBlocks - 1) / wire.ChunkBlocks

@@ -10,17 +10,18 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// difference is where a snapshot may differ from the base that it is forged of (Y7). Versions name chunks. Random
-// writes change a few blocks in each, so the owner narrows them down where it can. Each chunk keeps one block at least:
-// its version has to move, even if it has been changed back (Y11).
+// difference is where a replica's copy may differ from the owner's, or a snapshot from the base that it is forged of
+// (Y7). Versions name chunks. Random writes change a few blocks in each, so the owner narrows them down where it can.
+// Each chunk keeps one block at least: its version has to move, even if it has been changed back (Y11).
 type difference struct {
 	chunks []uint32      // to compare as a whole; ascending until they are narrowed down
 	listed []chunkBlocks // of the other chunks
 }
 
 // blocks returns the number of blocks to look at.
-func (d *difference) blocks() int {
-	n := len(d.chunks) * wire.ChunkBlocks
+func (d *difference) blocks() int { return len(d.chunks)*wire.ChunkBlocks + d.listedBlocks() }
+
+func (d *difference) listedBlocks() (n int) {
 	for i := range d.listed {
 		n += d.listed[i].blocks.count()
 	}

@@ -50,12 +50,12 @@ func (f *filling) serve(l *link.Link, h wire.Header, meta, data []byte, b *link.
 			err = f.applyPlaces(f.ctx, c, meta, data)
 		case wire.SyncApply:
 			out, err = f.apply(f.ctx, c, c.Blocks(), f.id, c.Meta().Inconsistent, meta, data)
+		case wire.Clear:
+			outData, err = f.clear(c, meta, data)
 		case wire.SyncEnd:
 			err = f.end(meta)
 		case wire.Changed:
 			outData, err = changedList(f.ctx, c, 0)
-		case wire.Mapped:
-			outData, err = mappedList(f.ctx, c)
 		case wire.Digests:
 			out, err = serveDigests(f.ctx, c, c.Blocks(), meta)
 		case wire.StateSum:
@@ -81,7 +81,7 @@ func (f *filling) serve(l *link.Link, h wire.Header, meta, data []byte, b *link.
 // in the same attempt.
 func changesReplica(m wire.Method) bool {
 	switch m {
-	case wire.SyncApply, wire.MissedApply, wire.SyncEnd, wire.SnapDrop, wire.SnapForge, wire.SnapApply,
+	case wire.SyncApply, wire.MissedApply, wire.Clear, wire.SyncEnd, wire.SnapDrop, wire.SnapForge, wire.SnapApply,
 		wire.SnapMissedApply, wire.SnapSeal:
 		return true
 	}

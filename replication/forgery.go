@@ -76,7 +76,7 @@ func (f *forgery) narrowByVolume(d *difference) {
 	}
 	d.chunks = exact.chunks
 	for _, x := range exact.listed {
-		if _, found := slices.BinarySearch(moved, x.chunk); found {
+		if among(moved, x.chunk) {
 			d.chunks = append(d.chunks, x.chunk)
 		} else {
 			d.listed = append(d.listed, x)

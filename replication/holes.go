@@ -2,6 +2,7 @@ package replication
 
 import (
 	"context"
+	"encoding/binary"
 	"slices"
 
 	"github.com/twinsan/twinsan/lsfs"
@@ -9,56 +10,91 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// withoutHoles removes a chunk from the list if it is a hole in both copies (Y13). holes has the first block of each
-// such chunk: it is sent like a missed block, so that the chunk's version moves. Only a list of the whole volume is
-// looked at. A clone, or a volume after a rollback, has a version for each chunk, however thin it is. The live stream
-// must be open.
-func (s *resync) withoutHoles(c Copy, from vol.Seq, chunks []uint32) (rest []uint32, holes []chunkBlocks) {
-	blocks := c.Blocks()
-	if !s.v.node.sendSparse.Load() || s.mirrored <= from || !replaced(chunks, blocks) {
-		return chunks, nil
+// A chunk that is a hole at the owner is neither compared nor sent: the replica clears it (Y13). This file has both
+// sides.
+
+// clearChunks bounds the chunks of one call. The stream waits behind it, so it is less than a host may unmap at once.
+const clearChunks = 256
+
+// ClearHoles lets resyncs have holes cleared. It is called once all nodes know that call, and its record in the log.
+func (n *Node) ClearHoles() { n.clearHoles.Store(true) }
+
+// takeHoles removes the chunks that are holes in a copy from a difference, and returns them. If the map cannot be read
+// all chunks stay, and comparing these meets the cause.
+func (d *difference) takeHoles(ctx context.Context, c Copy) []uint32 {
+	listed := make([]uint32, len(d.listed))
+	for i := range d.listed {
+		listed[i] = d.listed[i].chunk
 	}
-	ours, err := mappedChunks(s.ctx, c, blocks)
-	if err != nil || replaced(ours, blocks) {
-		return chunks, nil // after an error the comparison meets its cause
+	holes, _ := c.EmptyChunks(ctx, union(d.chunks, listed, c.Blocks()))
+	if len(holes) > 0 {
+		d.chunks = slices.DeleteFunc(slices.Clone(d.chunks), func(c uint32) bool { return among(holes, c) })
+		d.listed = slices.DeleteFunc(d.listed, func(x chunkBlocks) bool { return among(holes, x.chunk) })
 	}
-	rep, err := s.call(wire.Mapped, nil, nil)
-	if err != nil {
-		return chunks, nil
+	return holes
+}
+
+// clear has the replica make holes of chunks, with this version. It returns the chunks that have to be compared
+// instead. After an error these are all the rest, and comparing them meets the cause.
+func (s *resync) clear(holes []uint32, version vol.Seq) (left []uint32) {
+	meta := binary.LittleEndian.AppendUint64(nil, uint64(version))
+	for len(holes) > 0 {
+		some := holes[:min(len(holes), clearChunks)]
+		rep, err := s.call(wire.Clear, meta, appendChunks(some, wire.MaxData))
+		if err != nil {
+			break
+		}
+		cleared, _ := parseChunks(rep.Data, 0)
+		for _, chunk := range some {
+			if !among(cleared, chunk) {
+				left = append(left, chunk)
+			} else if s.rest != nil {
+				s.rest.done(chunk)
+			}
+		}
+		s.done.Add(int64(len(some)) * blockSize)
+		holes = holes[len(some):]
 	}
-	theirs, err := parseChunks(rep.Data, blocks)
-	if err != nil {
-		return chunks, nil
+	s.done.Add(int64(len(holes)) * blockSize)
+	return append(left, holes...)
+}
+
+// clear makes holes of chunks, and returns the list of them. The owner has seen the holes without a lock, so a chunk
+// that the live stream has changed is left out (Y13). In M3 there is no stream.
+func (f *filling) clear(c Copy, meta, data []byte) (cleared []byte, err error) {
+	chunks, err := parseChunks(data, 0)
+	if err != nil || len(meta) != 8 || len(chunks) > clearChunks {
+		return nil, wire.ErrFrame
 	}
-	mapped := union(ours, theirs, blocks)
+	version, live, blocks := vol.Seq(binary.LittleEndian.Uint64(meta)), c.Meta().Inconsistent, c.Blocks()
+	chunks = union(chunks, nil, blocks)
+	for {
+		asked := len(chunks)
+		err := f.aside.store(f.ctx, f.clearWorks(chunks, blocks, version), func() bool {
+			if live {
+				chunks = f.missed.untouched(chunks)
+			}
+			return len(chunks) == asked
+		})
+		if len(chunks) == asked {
+			return appendChunks(chunks, wire.MaxData), err
+		}
+	}
+}
+
+// clearWorks builds an operation for each run of chunks, in a copy of so many blocks.
+func (f *filling) clearWorks(chunks []uint32, blocks uint64, version vol.Seq) (works []*work) {
 	for _, chunk := range chunks {
-		if _, found := slices.BinarySearch(mapped, chunk); found || blocks <= uint64(chunk)*wire.ChunkBlocks {
-			rest = append(rest, chunk)
-		} else {
-			holes = append(holes, chunkBlocks{chunk, blockBits{1}})
+		start, end := chunkRange(chunk, blocks)
+		if n := len(works); n > 0 && start != lsfs.AnnexStart {
+			if op := &works[n-1].op; op.Start+vol.BlockNo(op.Count) == start {
+				op.Count += uint32(end - start)
+				continue
+			}
 		}
+		w := f.aside.work(f.id, version, start, int(end-start))
+		w.op.Kind = lsfs.OpClear
+		works = append(works, w)
 	}
-	return rest, holes
-}
-
-// mappedList encodes the list of the chunks of a copy that have data.
-func mappedList(ctx context.Context, c Copy) ([]byte, error) {
-	chunks, err := mappedChunks(ctx, c, c.Blocks())
-	return appendChunks(chunks, wire.MaxData), err
-}
-
-// mappedChunks lists the chunks that have data among the first blocks of a copy.
-func mappedChunks(ctx context.Context, c Copy, blocks uint64) (chunks []uint32, err error) {
-	run := make([]lsfs.Extent, 0, 1)
-	for at := uint64(0); at < blocks; {
-		if run, err = c.Extents(ctx, vol.BlockNo(at), vol.BlockNo(blocks), run); err != nil {
-			return nil, err
-		}
-		end := at + run[0].Blocks
-		for ; run[0].Mapped && at < end; at = (at/wire.ChunkBlocks + 1) * wire.ChunkBlocks {
-			chunks = append(chunks, uint32(at/wire.ChunkBlocks))
-		}
-		at = max(at, end)
-	}
-	return chunks, nil
+	return works
 }

@@ -168,6 +168,15 @@ func (m *missed) keep(blocks []vol.BlockNo, marks []bool) (news, sure bool) {
 	return news, true
 }
 
+// untouched returns those of the chunks in which the live stream has certainly changed nothing. Called with mu, at a
+// replica.
+func (m *missed) untouched(chunks []uint32) []uint32 {
+	if m.stream == nil || m.stream.full {
+		return nil
+	}
+	return slices.DeleteFunc(chunks, func(c uint32) bool { _, changed := m.stream.chunks[c]; return changed })
+}
+
 // span is the range of blocks that an operation changes.
 type span struct {
 	start vol.BlockNo
@@ -271,7 +280,7 @@ func (b *blockSet) free() {
 func (b *blockSet) without(except []uint32) []chunkBlocks {
 	out := make([]chunkBlocks, 0, len(b.chunks))
 	for chunk, set := range b.chunks {
-		if _, found := slices.BinarySearch(except, chunk); !found {
+		if !among(except, chunk) {
 			out = append(out, chunkBlocks{chunk, set})
 		}
 	}

@@ -124,6 +124,7 @@ func (b *bench) listing(size uint64) (nodes []*testNode, start func(id NodeID, f
 		nodes[id] = b.startOn(id, paths[id], fresh)
 		nodes[id].SendMissed()
 		nodes[id].SendSparse()
+		nodes[id].ClearHoles()
 	}
 	start(1, true)
 	start(2, true)

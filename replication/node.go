@@ -105,6 +105,7 @@ type features struct {
 	carryLost  atomic.Bool // see CarryLost
 	sendMissed atomic.Bool // see SendMissed
 	sendSparse atomic.Bool // see SendSparse
+	clearHoles atomic.Bool // see ClearHoles
 	doors      atomic.Bool // see OpenDoors
 }
 

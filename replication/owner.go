@@ -28,13 +28,13 @@ func (v *Volume) returned(w *work) {
 func (v *Volume) stored(w *work) {
 	v.mu.Lock()
 	v.returned(w)
-	if w.op.Kind != lsfs.OpCopy {
+	if !w.op.Kind.Aside() {
 		v.local = w.op.ID.Seq
 	}
 	if w.op.Refused != nil {
 		v.declined(w)
 	}
-	owned := w.from == nil && w.op.Kind != lsfs.OpCopy && !w.abandon
+	owned := w.from == nil && !w.op.Kind.Aside() && !w.abandon
 	brought := w.from != nil && w.op.Kind == lsfs.OpState
 	if brought {
 		v.state.note(bytes.Clone(w.op.State), true)
@@ -52,7 +52,7 @@ func (v *Volume) stored(w *work) {
 func (v *Volume) lost(w *work) {
 	v.mu.Lock()
 	v.returned(w)
-	ours := w.abandon || w.from != nil || w.op.Kind == lsfs.OpCopy // else demote frees it, as soon as mu is free
+	ours := w.abandon || w.from != nil || w.op.Kind.Aside() // else demote frees it, as soon as mu is free
 	v.mu.Unlock()
 	if ours {
 		v.node.commit.retired = append(v.node.commit.retired, w)
@@ -72,7 +72,7 @@ func (v *Volume) tripped(w *work, err error) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	switch {
-	case w.op.Kind == lsfs.OpCopy && (full || errors.Is(err, lsfs.ErrInvalidOp) || errors.Is(err, lsfs.ErrRange)):
+	case w.op.Kind.Aside() && (full || errors.Is(err, lsfs.ErrInvalidOp) || errors.Is(err, lsfs.ErrRange)):
 		// No room, a wrong checksum, or the copy has just been rolled back to a smaller snapshot.
 		w.err = err // the resync fails and is tried again
 	case w.from == nil:

@@ -31,8 +31,7 @@ type parcel struct {
 // messages.
 func (n *Node) SendMissed() { n.sendMissed.Store(true) }
 
-// SendSparse lets resyncs send single blocks of snapshots, and leave holes out. It is called once all nodes know such
-// messages.
+// SendSparse lets resyncs send single blocks of snapshots. It is called once all nodes know such messages.
 func (n *Node) SendSparse() { n.sendSparse.Store(true) }
 
 // absence returns the list of the blocks that the replica missed (Y11), and the chunks that only the replica has
@@ -85,15 +84,9 @@ func (s *resync) listed(a *absence, compared, fresh []uint32) (list []chunkBlock
 		return nil, errListEnded
 	}
 	if fresh != nil {
-		list = slices.DeleteFunc(list, func(x chunkBlocks) bool {
-			_, found := slices.BinarySearch(fresh, x.chunk)
-			return !found
-		})
+		list = slices.DeleteFunc(list, func(x chunkBlocks) bool { return !among(fresh, x.chunk) })
 	}
 	slices.SortFunc(list, func(a, b chunkBlocks) int { return cmp.Compare(a.chunk, b.chunk) })
-	for _, x := range list {
-		s.total.Add(int64(x.blocks.count()) * blockSize)
-	}
 	return list, nil
 }
 

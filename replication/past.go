@@ -98,7 +98,4 @@ func (b *blockSet) precede(past *blockSet, unsure []uint32) {
 	b.full = b.full || past.full
 }
 
-func (b *blockSet) isUnsure(chunk uint32) bool {
-	_, found := slices.BinarySearch(b.unsure, chunk)
-	return found
-}
+func (b *blockSet) isUnsure(chunk uint32) bool { return among(b.unsure, chunk) }

@@ -81,6 +81,8 @@ type Copy interface {
 	// Extents lists the mapped and unmapped runs of [start, end) in dst, up to its capacity, but at
 	// least one.
 	Extents(ctx context.Context, start, end vol.BlockNo, dst []lsfs.Extent) ([]lsfs.Extent, error)
+	// EmptyChunks returns those of the chunks that are holes. It may miss some.
+	EmptyChunks(ctx context.Context, chunks []uint32) ([]uint32, error)
 	// Meta and SetMeta read and change the replica's position and state; changes are durable on return.
 	Meta() lsfs.Meta
 	SetMeta(ctx context.Context, m lsfs.Meta) error

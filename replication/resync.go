@@ -166,24 +166,7 @@ func (s *resync) whole(r Replica) error {
 	if err != nil {
 		return err
 	}
-	chunks, holes := s.withoutHoles(c, from.Seq, chunks)
-	s.total.Add(int64(len(holes)) * blockSize)
-	v.log.Info("resync starts", "peer", s.peer, "from", from.Seq, "seen", seen, "chunks", len(chunks))
-	if s.news() {
-		v.node.cfg.Event(levelInfo, "resync-started",
-			fmt.Sprintf("volume %d: node %d is filled from operation %d on: %d MiB to compare, %d MiB that it missed",
-				v.id, s.peer, from.Seq, len(chunks), s.total.Load()>>20))
-	}
-	again, err := s.sendMissed(origin{source: c}, append(missed, holes...))
-	if err != nil {
-		return err
-	}
-	for _, x := range holes {
-		if _, unsent := slices.BinarySearch(again, x.chunk); !unsent {
-			s.rest.done(x.chunk)
-		}
-	}
-	if err := s.copyChunks(c, append(chunks, again...), true); err != nil {
+	if err := s.transfer(c, from.Seq, difference{chunks, missed}); err != nil {
 		return err
 	}
 	if err := s.awaitLost(c); err != nil {
@@ -223,6 +206,33 @@ func (s *resync) whole(r Replica) error {
 		// after that.
 		waiting = pause(s.ctx, 5*time.Millisecond)
 	}
+}
+
+// transfer makes the replica's copy equal to ours where it may differ since the common point from. The live stream is
+// open (Y3).
+func (s *resync) transfer(c Copy, from vol.Seq, d difference) error {
+	v := s.v
+	var holes []uint32
+	if v.node.clearHoles.Load() && from < s.mirrored { // else their new version would leave no trace (Y1)
+		holes = d.takeHoles(s.ctx, c)
+	}
+	missed := int64(d.listedBlocks()) * blockSize
+	s.total.Add(missed + int64(len(holes))*blockSize)
+	v.log.Info("resync starts", "peer", s.peer, "from", from, "chunks", len(d.chunks), "holes", len(holes))
+	if s.news() {
+		text := fmt.Sprintf("volume %d: node %d is filled from operation %d on: ", v.id, s.peer, from) +
+			fmt.Sprintf("%d MiB to compare, %d MiB that it missed", len(d.chunks), missed>>20)
+		if len(holes) > 0 {
+			text += fmt.Sprintf(", %d MiB of holes", len(holes))
+		}
+		v.node.cfg.Event(levelInfo, "resync-started", text)
+	}
+	left := s.clear(holes, s.mirrored)
+	again, err := s.sendMissed(origin{source: c}, d.listed)
+	if err != nil {
+		return err
+	}
+	return s.copyChunks(c, slices.Concat(d.chunks, left, again), true)
 }
 
 // join proposes the replica for the in-sync set as soon as it has everything (M4). From the start of
@@ -277,10 +287,14 @@ func (s *resync) level(c Copy, pos wire.Position, m lsfs.Meta) error {
 	if err != nil {
 		return err
 	}
-	chunks := union(ours, theirs, c.Blocks())
+	d := difference{chunks: union(ours, theirs, c.Blocks())}
 	s.v.log.Info("replica has all operations of the owner", "peer", s.peer, "from", from.Seq,
-		"ours", m.Durable.Seq, "theirs", pos.Durable.Seq, "chunks", len(chunks))
-	if err := s.copyChunks(c, chunks, false); err != nil {
+		"ours", m.Durable.Seq, "theirs", pos.Durable.Seq, "chunks", len(d.chunks))
+	if s.v.node.clearHoles.Load() {
+		left := s.clear(d.takeHoles(s.ctx, c), m.Durable.Seq)
+		d.chunks = append(d.chunks, left...)
+	}
+	if err := s.copyChunks(c, d.chunks, false); err != nil {
 		return err
 	}
 	if err := s.snapshots(c, false); err != nil {

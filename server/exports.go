@@ -56,6 +56,9 @@ func (n *Node) onChange(s *cluster.State) {
 	if s.Cluster.FeatureLevel >= cluster.LevelSparse {
 		parts.replication.SendSparse()
 	}
+	if s.Cluster.FeatureLevel >= cluster.LevelHoles {
+		parts.replication.ClearHoles()
+	}
 	if s.Cluster.FeatureLevel >= cluster.LevelDoors {
 		parts.replication.OpenDoors()
 	}

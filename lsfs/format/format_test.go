@@ -140,7 +140,7 @@ func sampleRecords() []byte {
 	PutOp(b, RecordWrite, &h, n)
 	PutBlock(b[OpFixed:], &BlockEntry{Fingerprint: dedup.Fingerprint{1}, Addr: 5, BID: 6, Sum: 7, Len: 8,
 		Encoding: dedup.ZstdGroup, Index: 7, Ref: true})
-	for _, k := range []RecordKind{RecordUnmap, RecordEpoch} {
+	for _, k := range []RecordKind{RecordUnmap, RecordClear, RecordEpoch} {
 		r := make([]byte, OpFixed)
 		PutOp(r, k, &h, OpFixed)
 		b = append(b, r...)
@@ -202,7 +202,7 @@ func useRecord(r Record) error {
 		}
 	case RecordState:
 		_ = r.State()
-	case RecordUnmap, RecordEpoch:
+	case RecordUnmap, RecordClear, RecordEpoch:
 		_ = r.Op()
 	case RecordClone:
 		if v, start := r.Source(); v != binary.LittleEndian.Uint64(r.Body[40:]) ||
@@ -310,9 +310,9 @@ func TestRecords(t *testing.T) {
 		kinds = append(kinds, r.Kind)
 		rest = more
 	}
-	want := []RecordKind{RecordWrite, RecordUnmap, RecordEpoch, RecordState, RecordClone, RecordSnapshot,
-		RecordRollback, RecordFrom, RecordShed, RecordForge, RecordSeal, RecordCreate, RecordDelete, RecordGone,
-		RecordResize, RecordTrim, RecordMeta, RecordMove, RecordMerge, RecordPages, RecordRoot}
+	want := []RecordKind{RecordWrite, RecordUnmap, RecordClear, RecordEpoch, RecordState, RecordClone,
+		RecordSnapshot, RecordRollback, RecordFrom, RecordShed, RecordForge, RecordSeal, RecordCreate, RecordDelete,
+		RecordGone, RecordResize, RecordTrim, RecordMeta, RecordMove, RecordMerge, RecordPages, RecordRoot}
 	if !reflect.DeepEqual(kinds, want) {
 		t.Fatal(kinds)
 	}

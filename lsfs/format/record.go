@@ -11,7 +11,7 @@ import (
 //
 //	0  kind u8, reserved [3], bytes u32 (of the whole record)
 //
-// and goes on by its kind. Operations of a volume (kinds 1 to 8, the numbers of lsfs.OpKind):
+// and goes on by its kind. Operations of a volume (kinds 1 to 9, the numbers of lsfs.OpKind):
 //
 //	 8  volume u64, epoch u64, sequence u64, start u64
 //	40  count u32, reserved u32
@@ -63,6 +63,7 @@ const (
 	RecordClone    RecordKind = 6
 	RecordSnapshot RecordKind = 7
 	RecordRollback RecordKind = 8
+	RecordClear    RecordKind = 9
 	RecordCreate   RecordKind = 16
 	RecordDelete   RecordKind = 17
 	RecordGone     RecordKind = 18
@@ -138,7 +139,8 @@ func NextRecord(b []byte) (r Record, rest []byte, err error) {
 	var want uint64
 	exact := true
 	switch r.Kind {
-	case RecordWrite, RecordUnmap, RecordEpoch, RecordState, RecordCopy, RecordClone, RecordSnapshot, RecordRollback:
+	case RecordWrite, RecordUnmap, RecordEpoch, RecordState, RecordCopy, RecordClone, RecordSnapshot, RecordRollback,
+		RecordClear:
 		want = OpFixed - recordPrefix
 		if have >= want {
 			count := uint64(le.Uint32(r.Body[32:]))

@@ -75,9 +75,11 @@ const (
 	// as above; the chunks get the version of the SyncChunk. Only in clusters of feature level 13 and up.
 	SnapMissedCompare Method = 24
 	SnapMissedApply   Method = 25
-	// Mapped asks for the chunks of the copy that are not holes, without the annex (Y13). Reply: as for Changed. Only
-	// in clusters of feature level 13 and up.
+	// Mapped is called by programs that know feature level 13 at most. It is refused, and they compare the holes.
 	Mapped Method = 26
+	// Clear makes holes of whole chunks (Y13). Meta: their new version, u64. Data: the chunks, as in the reply to
+	// Changed. Reply: the same list of those that were cleared. Only in clusters of feature level 14 and up.
+	Clear Method = 27
 )
 
 // Status of a Reply, in the frame's Flags.

@@ -63,6 +63,7 @@ const (
 	LevelLost     = state.LevelLost
 	LevelMissed   = state.LevelMissed
 	LevelSparse   = state.LevelSparse
+	LevelHoles    = state.LevelHoles
 	LevelDoors    = state.LevelDoors
 	LevelFamilies = state.LevelFamilies
 	LevelFilling  = state.LevelFilling

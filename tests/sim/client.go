@@ -157,6 +157,10 @@ func (c *client) step() {
 		c.write(c.last)
 		return
 	}
+	if c.w.thin && c.r.chance(0.6) {
+		c.unmap(c.half(v, c))
+		return
+	}
 	if c.w.ram[v] {
 		if c.w.restore[v].Load() && c.r.chance(0.5) {
 			c.rewrite(v)
@@ -179,7 +183,7 @@ func (c *client) step() {
 	case k < 65:
 		c.readOwn(v)
 	case k < 72:
-		c.unmap(v)
+		c.unmap(c.some(v))
 	case k < 78:
 		c.ragged(v)
 	case k < 83:
@@ -206,7 +210,7 @@ func (c *client) stepRelaxed(v int) {
 	case k < 72:
 		c.readOwn(v)
 	case k < 80:
-		c.unmap(v)
+		c.unmap(c.some(v))
 	case k < 85:
 		c.same(v)
 	case k < 92 || !c.w.locks:
@@ -354,8 +358,7 @@ func (c *client) rewrite(v int) {
 	})
 }
 
-func (c *client) unmap(v int) {
-	regs := c.some(v)
+func (c *client) unmap(regs []*register) {
 	contents := make([][]byte, len(regs))
 	for i := range regs {
 		contents[i] = hole

@@ -200,7 +200,7 @@ func (d *disk) apply(op *lsfs.Op) error {
 	if v == nil {
 		return lsfs.ErrNoVolume
 	}
-	if op.Kind != lsfs.OpCopy && op.ID.Seq != v.meta.Durable.Seq+1 {
+	if !op.Kind.Aside() && op.ID.Seq != v.meta.Durable.Seq+1 {
 		return fmt.Errorf("volume %d: seq %d after %d: %w", op.Volume, op.ID.Seq, v.meta.Durable.Seq, lsfs.ErrGap)
 	}
 	start, end := op.Start, op.Start+vol.BlockNo(op.Count)
@@ -227,7 +227,7 @@ func (d *disk) apply(op *lsfs.Op) error {
 			}
 			d.set(v, start+vol.BlockNo(i), c)
 		}
-	case lsfs.OpUnmap:
+	case lsfs.OpUnmap, lsfs.OpClear:
 		for no := start; no < end; no++ {
 			d.set(v, no, nil)
 		}
@@ -268,7 +268,7 @@ func (d *disk) apply(op *lsfs.Op) error {
 			v.versions[uint32(c)] = op.ID.Seq
 		}
 	}
-	if op.Kind != lsfs.OpCopy {
+	if !op.Kind.Aside() {
 		v.meta.Durable = op.ID
 	}
 	return nil

@@ -132,6 +132,7 @@ var mutants = []struct{ name, rule string }{
 	{"Y11-unsure", "a list that was noted down counts for chunks that changed later"},
 	{"Y11-own", "a list of missed blocks counts for chunks that the replica has changed itself"},
 	{"Y11-stream", "a missed block that is sent replaces what the stream has brought"},
+	{"Y13-stream", "a chunk is cleared although the stream has written to it"},
 	{"S-hollow", "a replica that is being filled takes the snapshots of the stream"},
 	{"S-forge", "a resync brings no snapshots"},
 	{"S-strangers", "a replica keeps snapshots of another history"},

@@ -27,13 +27,13 @@ func (s *store) apply(op *lsfs.Op) error {
 	if err != nil {
 		s.disk.loose = s.disk.loose[:loose]
 	}
-	if err == nil && op.Kind == lsfs.OpCopy && !s.dead {
+	if err == nil && op.Kind.Aside() && !s.dead {
 		if n, ok := s.p.isServing(); ok && n.Volume(op.Volume) != nil && n.Volume(op.Volume).Serving() {
 			s.w.fail("Y4: node %d serves volume %d, and what another node has sent replaces blocks from %d on", s.p.id,
 				op.Volume, op.Start)
 		}
 	}
-	if err != nil || op.Kind == lsfs.OpCopy || op.Kind == lsfs.OpRollback && own(op.Snapshot) {
+	if err != nil || op.Kind.Aside() || op.Kind == lsfs.OpRollback && own(op.Snapshot) {
 		return err
 	}
 	if op.Kind == lsfs.OpSnapshot && op.Snapshot != 0 {

@@ -111,6 +111,7 @@ func (p *process) run() {
 	if p.w.lists {
 		node.SendMissed()
 		node.SendSparse()
+		node.ClearHoles()
 	}
 	if p.w.doors {
 		node.OpenDoors()

@@ -136,12 +136,21 @@ func (w *world) storedLate() {
 
 // writesWhileFilled: a host writes to a chunk that is being copied. Its writes come to the
 // replica at once, and to the owner's disk, which is slow, later.
-func (w *world) writesWhileFilled() {
+func (w *world) writesWhileFilled() { w.writesDuringResync(false) }
+
+// writesWhileCleared is the same for a chunk that the owner still sees as a hole.
+func (w *world) writesWhileCleared() { w.writesDuringResync(true) }
+
+func (w *world) writesDuringResync(unmapped bool) {
 	c := w.clients[0]
 	regs := c.regs[1][runBlocks:]
 	w.killReplica()
 	for _, reg := range regs {
 		c.pinned(1, reg, time.Minute)
+	}
+	if unmapped {
+		c.unmap(regs)
+		defer w.drag(1, time.Millisecond)() // so the map is slow too
 	}
 	stands := w.meta(1, 1).Durable.Seq
 	w.setSlow(1, 800*time.Millisecond) // and 200 ms for a read

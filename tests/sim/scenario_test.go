@@ -95,6 +95,7 @@ var scenarios = []scenario{
 		play: func(w *world) { w.restartedAlone(true) }},
 	{name: "an owner that loses its notes of a long absence", nodes: 2, lists: true, play: (*world).notesLost},
 	{name: "writes while missed blocks are sent", nodes: 2, lists: true, play: (*world).writesWhileFilled},
+	{name: "writes while holes are cleared", nodes: 2, lists: true, play: (*world).writesWhileCleared},
 	{name: "killed while it is filled", nodes: 2, play: (*world).killedWhileFilled},
 	{name: "written after a resync broke off", nodes: 2, play: (*world).brokenOff},
 	{name: "dark after a part was made equal", nodes: 2, play: (*world).darkWhenEqual},

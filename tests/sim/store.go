@@ -76,7 +76,7 @@ func (s *store) Append(op *lsfs.Op) {
 		e.err = lsfs.ErrPoisoned
 	case v == nil:
 		e.err = lsfs.ErrNoVolume
-	case op.Kind == lsfs.OpCopy:
+	case op.Kind.Aside():
 		if s.disk.volumes[op.Volume] == v && !v.meta.Inconsistent { // it is made equal while it is in sync (M3)
 			wakeup(s.w.turn)
 			select {
@@ -170,7 +170,7 @@ func (s *store) commit(batches int) {
 				}
 				s.w.logf("node %d stored volume %d %v kind %d at %d for %d: %v", s.p.id, e.op.Volume, e.op.ID,
 					e.op.Kind, e.op.Start, e.op.Count, e.err)
-				if e.op.Kind != lsfs.OpCopy {
+				if !e.op.Kind.Aside() {
 					s.open[e.op.Volume]--
 				}
 			}
@@ -500,6 +500,19 @@ func (c *localCopy) Extents(_ context.Context, start, end vol.BlockNo, dst []lsf
 		return nil
 	})
 	return dst, err
+}
+
+func (c *localCopy) EmptyChunks(_ context.Context, chunks []uint32) (empty []uint32, err error) {
+	err = c.with(func(v *diskVolume) error {
+		mapped := map[uint32]bool{}
+		for no := range v.at {
+			mapped[uint32(no/wire.ChunkBlocks)] = true
+		}
+		empty = slices.DeleteFunc(slices.Clone(chunks), func(c uint32) bool { return mapped[c] })
+		return nil
+	})
+	c.s.look() // after it: the answer gets old
+	return empty, err
 }
 
 // Meta is in RAM, also where the store has failed.

@@ -27,11 +27,12 @@ import "fmt"
 //	   blocks which a replica has missed (Y11)
 //	12 pools in which copies of a map's leaf share their references (root version 6)
 //	13 rare events outlast frequent ones, so the older events have gaps. Resyncs that send single blocks of
-//	   snapshots (Y7), and leave holes out (Y13)
+//	   snapshots (Y7)
+//	14 logs of pools with records that clear chunks, and resyncs that use them (Y13)
 const (
 	// FeatureLevel is the highest level that this program knows. A node refuses to
 	// run in a cluster of a higher one.
-	FeatureLevel = 13
+	FeatureLevel = 14
 	// levelReplicas is the level of everything in encoding 3.
 	levelReplicas = 2
 	// levelResync is the level of everything in encoding 4.
@@ -66,8 +67,10 @@ const (
 	// levelRareEvents is the first level at which the list of events has gaps. Older programs find an event by its
 	// place.
 	levelRareEvents = 13
-	// LevelSparse is the first level at which resyncs send single blocks of snapshots (Y7), and leave holes out (Y13).
+	// LevelSparse is the first level at which resyncs send single blocks of snapshots (Y7).
 	LevelSparse = 13
+	// LevelHoles is the first level at which resyncs have holes cleared (Y13).
+	LevelHoles = 14
 )
 
 // levelAccounts is the level of SetAccount and RemoveAccount.
