@@ -50,7 +50,7 @@ type ReplicaStatus struct {
 	Done       int64 // bytes
 	Total      int64
 	SentBytes  int64
-	Left       time.Duration // 0: not known
+	Left       time.Duration // while it waits for its turn: of all resyncs of this node; 0: not known
 	Consistent bool          // of the local replica
 	Obstacle   error         // why it does not come in sync; nil: nothing is known against it
 }
@@ -79,7 +79,9 @@ func (v *Volume) Status() Status {
 		}
 		if sy := v.owner.syncing[r.Node]; sy != nil {
 			rs.Syncing, rs.Done, rs.Total = true, sy.done.Load(), sy.total.Load()
-			rs.SentBytes, rs.Left = sy.sent.Load(), sy.left()
+			if rs.SentBytes, rs.Left = sy.sent.Load(), sy.left(); rs.Total == 0 {
+				rs.Left = v.node.resyncs.left()
+			}
 		}
 		if !rs.InSync && s.Role == Active {
 			rs.Obstacle = v.obstacle(r.Node)

@@ -133,7 +133,7 @@ func (s *resync) carry(j *chunkJob, live bool) error {
 		return err
 	}
 	chunkRooms.Put(j.room)
-	s.done.Add(chunkBytes)
+	s.advance(chunkBytes)
 	return nil
 }
 

@@ -156,10 +156,10 @@ func (f *forgery) begin(base vol.ID) error {
 // fill makes the snapshot that is being forged equal to ours, and seals it (Y7).
 func (f *forgery) fill(d *difference) error {
 	s, x := f.s, f.x
-	s.total.Add(int64(d.blocks()) * blockSize)
+	s.expect(int64(d.blocks()) * blockSize)
 	again, err := s.sendMissed(origin{x, x.ID(), x.Point().Seq}, d.listed)
 	if err == nil {
-		s.total.Add(int64(len(again)) * chunkBytes)
+		s.expect(int64(len(again)) * chunkBytes)
 		err = s.eachChunk(append(d.chunks, again...), func(chunk uint32) error {
 			return s.copySnapshotChunk(x, chunk, f.live)
 		})

@@ -52,10 +52,10 @@ func (s *resync) clear(holes []uint32, version vol.Seq) (left []uint32) {
 				s.rest.done(chunk)
 			}
 		}
-		s.done.Add(int64(len(some)) * blockSize)
+		s.advance(int64(len(some)) * blockSize)
 		holes = holes[len(some):]
 	}
-	s.done.Add(int64(len(holes)) * blockSize)
+	s.advance(int64(len(holes)) * blockSize)
 	return append(left, holes...)
 }
 

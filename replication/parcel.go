@@ -108,7 +108,7 @@ func (s *resync) sendMissed(from origin, list []chunkBlocks) (again []uint32, er
 			mu.Lock()
 			again = append(again, unsent...)
 			mu.Unlock()
-			s.done.Add(int64(len(blocks)) * blockSize)
+			s.advance(int64(len(blocks)) * blockSize)
 			return err
 		})
 	}

@@ -77,21 +77,23 @@ func (p *peer) greets(now Instant, i Incarnation) {
 	}
 }
 
-// missing estimates how much a replica on this node has to catch up with: the operations since it was
-// last seen, or all blocks. next is the owner's next number.
-func (p *peer) missing(r *Record, next vol.Seq, all uint64) uint64 {
-	if p == nil {
-		return all
+// stands returns the operation after which a replica on this node had to catch up when the node greeted; 0: it has
+// none, or that is not known.
+func (p *peer) stands(volume vol.ID) vol.Seq {
+	if p == nil || p.stood.Load() == nil {
+		return 0
 	}
-	at := p.stood.Load()
-	if at == nil {
-		return all
-	}
-	pos := (*at)[r.Volume]
-	from, last := pos.Durable.Seq, next-1
+	pos := (*p.stood.Load())[volume]
 	if pos.Inconsistent {
-		from = pos.SyncFrom.Seq
+		return pos.SyncFrom.Seq
 	}
+	return pos.Durable.Seq
+}
+
+// missing estimates how much a replica that stands at from has to catch up with: the operations since, or all blocks.
+// next is the owner's next number.
+func missing(r *Record, from, next vol.Seq, all uint64) uint64 {
+	last := next - 1
 	if from == 0 && r.Epoch > firstReign { // a clone has many blocks and few operations
 		return all
 	}

@@ -9,8 +9,10 @@ import (
 type progress struct {
 	total, done atomic.Int64 // bytes of chunks to compare, and of missed blocks to send
 	sent        atomic.Int64 // bytes of stored blocks
+	sum         *progress    // counts total and done too; nil: none does
+	presumed    int64        // what the sum counts until the total is known
 
-	// Volume.mu guards the rest.
+	// The lock of its holder guards the rest.
 	first Instant // when the first part was done; 0: not yet
 	seen  int64   // done at the instant at
 	at    Instant
@@ -27,12 +29,37 @@ const (
 	progressSpanLeast, progressSpanMost = 2 * time.Second, time.Minute
 )
 
+// expect adds work, and advance records that some is done.
+func (p *progress) expect(bytes int64) {
+	for ; p != nil; p = p.sum {
+		p.total.Add(bytes)
+	}
+}
+
+func (p *progress) advance(bytes int64) {
+	for ; p != nil; p = p.sum {
+		p.done.Add(bytes)
+	}
+}
+
+// presume has the sum count so many bytes beside the total.
+func (p *progress) presume(bytes int64) {
+	p.sum.expect(bytes - p.presumed)
+	p.presumed = bytes
+}
+
+// abandon takes the work that is left out of the sum.
+func (p *progress) abandon() { p.presume(p.done.Load() - p.total.Load()) }
+
+// pause forgets the speed.
+func (p *progress) pause() { p.first, p.speed, p.seen = 0, 0, p.done.Load() }
+
 // measure updates the speed. It is called with each tick. The time before the first part is done does not count: many
 // parts are under way then, and end together.
 func (p *progress) measure(now Instant) {
 	done := p.done.Load()
 	if p.first == 0 {
-		if done > 0 {
+		if done > p.seen {
 			p.first, p.at, p.seen = now, now, done
 		}
 		return
@@ -52,10 +79,13 @@ func (p *progress) measure(now Instant) {
 }
 
 // left estimates how long the rest takes; 0: not known.
-func (p *progress) left() time.Duration {
-	rest := p.total.Load() - p.done.Load()
+func (p *progress) left() time.Duration { return p.leftWith(0) }
+
+// leftWith is left with more bytes to come.
+func (p *progress) leftWith(more int64) time.Duration {
+	rest := p.total.Load() - p.done.Load() + more
 	if p.speed < 1 || rest <= 0 {
 		return 0
 	}
-	return time.Duration(min(float64(rest)/p.speed, (1000*time.Hour).Seconds()) * float64(time.Second))
+	return time.Duration(min(max(float64(rest)/p.speed, 1), (1000*time.Hour).Seconds()) * float64(time.Second))
 }

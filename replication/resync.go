@@ -32,8 +32,11 @@ func (v *Volume) startResyncs() {
 			continue
 		}
 		s := newResync(v, r.Node, l, v.g.Record().Epoch)
-		s.started, s.turn, s.term = time.Now(), turn{copies: len(v.g.Record().InSync),
-			work: (*v.node.peers.Load())[r.Node].missing(v.g.Record(), v.next, v.size.Load()/blockSize)}, v.term
+		s.started, s.term, s.sum = time.Now(), v.term, &v.node.resyncs.forecast.running
+		from := (*v.node.peers.Load())[r.Node].stands(v.id)
+		s.turn.copies = len(v.g.Record().InSync)
+		s.turn.work = missing(v.g.Record(), from, v.next, v.size.Load()/blockSize)
+		s.turn.estimate = func() (int64, error) { return s.estimate(from) }
 		s.ctx, s.cancel = context.WithCancel(v.node.ctx)
 		v.owner.syncing[r.Node] = &s.resyncState
 		v.node.resyncs.add(&s.turn)
@@ -51,9 +54,11 @@ func (s *resync) run(r Replica) {
 		v.mu.Lock()
 		s.started = time.Now()
 		v.mu.Unlock()
+		s.presume(s.turn.bytes.Load())
 		v.policy.mirrors.Add(1)
 		err = s.whole(r)
 		v.policy.mirrors.Add(-1)
+		s.abandon()
 		s.turn.leave(&n.resyncs)
 	}
 	var setback error
@@ -217,7 +222,8 @@ func (s *resync) transfer(c Copy, from vol.Seq, d difference) error {
 		holes = d.takeHoles(s.ctx, c)
 	}
 	missed := int64(d.listedBlocks()) * blockSize
-	s.total.Add(missed + int64(len(holes))*blockSize)
+	s.presume(0)
+	s.expect(missed + int64(len(holes))*blockSize + int64(len(d.chunks))*chunkBytes)
 	v.log.Info("resync starts", "peer", s.peer, "from", from, "chunks", len(d.chunks), "holes", len(holes))
 	if s.news() {
 		text := fmt.Sprintf("volume %d: node %d is filled from operation %d on: ", v.id, s.peer, from) +
@@ -232,6 +238,7 @@ func (s *resync) transfer(c Copy, from vol.Seq, d difference) error {
 	if err != nil {
 		return err
 	}
+	s.expect(int64(len(left)+len(again)) * chunkBytes)
 	return s.copyChunks(c, slices.Concat(d.chunks, left, again), true)
 }
 
@@ -351,7 +358,6 @@ func (s *resync) mirror(c Copy) error {
 }
 
 func (s *resync) copyChunks(c Copy, chunks []uint32, locked bool) error {
-	s.total.Add(int64(len(chunks)) * chunkBytes)
 	return s.eachChunk(chunks, func(chunk uint32) error {
 		err := s.copyChunk(c, chunk, locked)
 		if err == nil && s.rest != nil {
@@ -398,8 +404,7 @@ func (s *resync) awaitLost(c Copy) error {
 		if len(chunks) == 0 {
 			return nil
 		}
-		s.total.Add(-int64(len(chunks)) * chunkBytes) // copyChunks counts them again
-		s.compared.Add(-int64(len(chunks)))
+		s.compared.Add(-int64(len(chunks))) // copyChunks counts them again
 		v.owner.givenUp.tellBlocked(fmt.Sprintf(
 			"volume %d: node %d cannot come in sync: no copy of blocks (of 4 KiB) can be read "+
 				"in %d places: %s; hosts get MEDIUM ERROR there. Overwrite them, and the resync goes on", v.id,

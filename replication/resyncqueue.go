@@ -24,8 +24,9 @@ type resyncQueue struct {
 	active atomic.Int32
 	lone   atomic.Int32 // resyncs that run for a volume with only one good copy
 
-	mu      sync.Mutex
-	waiting []*turn
+	mu       sync.Mutex
+	waiting  []*turn
+	forecast forecast
 }
 
 // turn is a resync that waits in the queue or runs.
@@ -34,6 +35,10 @@ type turn struct {
 	work   uint64        // estimated work: missing operations, or blocks
 	start  chan struct{} // closed when it may run; nil: it is not in the queue
 	runs   bool          // between enter and leave
+
+	// For the forecast.
+	estimate func() (bytes int64, err error) // may do I/O
+	bytes    atomic.Int64                    // its newest result, 1 at least; 0: none yet
 }
 
 // mayJoin returns true if t may begin while so many resyncs run.

@@ -145,7 +145,7 @@ func TestMissing(t *testing.T) {
 	} {
 		p := newPeer(2)
 		p.stood.Store(&c.stood)
-		if got := p.missing(&Record{Volume: 1, Epoch: c.epoch}, last+1, all); got != c.want {
+		if got := missing(&Record{Epoch: c.epoch}, p.stands(1), last+1, all); got != c.want {
 			t.Errorf("%s: %d, want %d", name, got, c.want)
 		}
 	}

@@ -38,6 +38,7 @@ func (n *Node) ticker() {
 		}
 		n.resyncs.dispatch()
 		n.adjustResyncs(now)
+		n.forecastResyncs(now)
 		if err := n.pool.Failure(); err != nil {
 			n.storeFailed(err) // M10, W6: perhaps no operation is under way that would report it
 		}

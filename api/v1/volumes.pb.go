@@ -207,7 +207,8 @@ type Replica struct {
 	ResyncTotalBytes uint64 `protobuf:"varint,5,opt,name=resync_total_bytes,json=resyncTotalBytes,proto3" json:"resync_total_bytes,omitempty"`
 	// Content that had to be sent, because the replica did not have equal blocks.
 	ResyncSentBytes uint64 `protobuf:"varint,40,opt,name=resync_sent_bytes,json=resyncSentBytes,proto3" json:"resync_sent_bytes,omitempty"`
-	// The time left, by the rate so far; absent: not known.
+	// The time left, by the rate so far; absent: not known. While the resync waits for its turn, its total is 0, and this
+	// is the time of all resyncs from its owner.
 	ResyncLeft *durationpb.Duration `protobuf:"bytes,41,opt,name=resync_left,json=resyncLeft,proto3" json:"resync_left,omitempty"`
 	// When it fell out of sync; absent: it was never in sync, or is.
 	OutOfSyncSince *timestamppb.Timestamp `protobuf:"bytes,42,opt,name=out_of_sync_since,json=outOfSyncSince,proto3" json:"out_of_sync_since,omitempty"`

@@ -242,6 +242,11 @@ var changes = map[string]func(*cli){
 		s.Problems = []status.Problem{{Severity: status.Degraded, Code: "witness-down",
 			Cause: "witness w does not answer", Risk: "the next node failure stops I/O", Remedy: "twinsan node show w"}}
 	},
+	"resync waits": func(c *cli) {
+		c.backend.State.Problems = nil
+		c.backend.State.Volumes[0].Replicas[1] = status.Replica{Node: "b", State: status.ReplicaSyncing,
+			ResyncLeft: 90 * time.Second}
+	},
 	"resync": func(c *cli) {
 		s := &c.backend.State
 		s.Health = status.Degraded

@@ -93,18 +93,31 @@ func (s *statusPage) text(p *printer) {
 			p.line("scrub %s  %s", n.Name, n.Scrub.summary())
 		}
 	}
-	for _, v := range s.Volumes {
+	resyncLines(p, s.Volumes)
+	for _, o := range s.Operations {
+		if o.State == "running" {
+			p.line("%s", strings.TrimRight(fmt.Sprintf("operation %d  %s  %s", o.ID, o.what(), o.Text), " "))
+		}
+	}
+}
+
+// resyncLines prints a line for each resync that runs, and one for those that wait.
+func resyncLines(p *printer, volumes []volumeView) {
+	waiting, longest := 0, 0.0
+	for _, v := range volumes {
 		for _, r := range v.Replicas {
-			if r.State == "syncing" && r.ResyncTotal > 0 {
+			switch {
+			case r.State != "syncing":
+			case r.ResyncTotal == 0:
+				waiting, longest = waiting+1, max(longest, r.ResyncLeft)
+			default:
 				p.line("resync %s %s  %s  %s left%s", v.Name, r.Node, bar(r.ResyncDone, r.ResyncTotal),
 					p.size(r.ResyncTotal-min(r.ResyncDone, r.ResyncTotal)), timeLeft(r.ResyncLeft))
 			}
 		}
 	}
-	for _, o := range s.Operations {
-		if o.State == "running" {
-			p.line("%s", strings.TrimRight(fmt.Sprintf("operation %d  %s  %s", o.ID, o.what(), o.Text), " "))
-		}
+	if longest > 0 {
+		p.line("resyncs that wait: %d%s until all are done", waiting, timeLeft(longest))
 	}
 }
 

@@ -1,0 +1,59 @@
+package replication
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twinsan/twinsan/vol"
+)
+
+// TestForecast (Y6): a resync that waits says how long all of them take. Half of each chunk is missed, so a list halves
+// the total.
+func TestForecast(t *testing.T) {
+	for name, listed := range map[string]bool{"chunks": false, "lists": true} {
+		t.Run(name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { forecastOf(t, listed) }) })
+	}
+}
+
+func forecastOf(t *testing.T, listed bool) {
+	const volumes, chunks = 4, 16
+	b := newBench(t)
+	b.inVirtualTime()
+	_, start, _ := b.onDisks(2)
+	a, c := b.pairBy(start, chunks*chunkBytes)
+	defer b.stopAll()
+	for id := vol.ID(2); id <= volumes; id++ {
+		b.mirror(a, id, chunks*chunkBytes)
+	}
+	b.stop(2, c)
+	for i := range uint64(volumes * chunks) {
+		a.writeTo(t, vol.ID(1+i/chunks), i%chunks*chunkBytes, pattern(i, chunkBytes/2))
+	}
+	a.sendMissed.Store(listed)
+	a.SetResyncRate(1 << 20)
+	a.resyncs.active.Add(shortAtOnce - 1) // one at a time
+	start(2)
+
+	var ends []time.Time
+	for pending := true; pending; time.Sleep(time.Second) {
+		pending = false
+		for id := vol.ID(1); id <= volumes; id++ {
+			r := a.Volume(id).Status().Replicas[1]
+			if pending = pending || !r.InSync; r.Total == 0 && r.Left > 0 {
+				ends = append(ends, time.Now().Add(r.Left))
+			}
+		}
+	}
+	if len(ends) < 10 {
+		t.Fatalf("%d forecasts", len(ends))
+	}
+	slices.SortFunc(ends, time.Time.Compare)
+	if off := time.Since(ends[len(ends)/2]); off.Abs() > 3*time.Second { // of 32 s
+		t.Errorf("the median forecast is off by %s", off)
+	}
+	if sum := &a.resyncs.forecast.running; sum.total.Load() != sum.done.Load() {
+		t.Errorf("%d of %d bytes are done at the end", sum.done.Load(), sum.total.Load())
+	}
+}
