@@ -67,13 +67,38 @@ func (s *resync) tooLong() {
 // call calls the replica. After the end of the attempt it sends nothing, since the replica would still
 // execute the call.
 func (s *resync) call(method wire.Method, meta, data []byte) (link.Reply, error) {
+	return s.callBy(s.link.Call, method, meta, data)
+}
+
+// callBulk is call beside the stream: see link.Link.CallBulk, also for head.
+func (s *resync) callBulk(method wire.Method, head, data []byte) (link.Reply, error) {
+	return s.callBy(s.link.CallBulk, method, head, data)
+}
+
+func (s *resync) callBy(call func(wire.Header, wire.Method, []byte, []byte, <-chan struct{}) (link.Reply, error),
+	method wire.Method, meta, data []byte) (link.Reply, error) {
 	if err := s.ctx.Err(); err != nil {
 		return link.Reply{}, err
 	}
 	s.waits(1, false)
-	r, err := s.link.Call(wire.Header{Volume: uint64(s.v.id), Epoch: uint64(s.epoch)}, method, meta, data, s.ctx.Done())
+	r, err := call(wire.Header{Volume: uint64(s.v.id), Epoch: uint64(s.epoch)}, method, meta, data, s.ctx.Done())
 	s.waits(-1, err == nil)
 	return r, err
+}
+
+// sends counts contents that are about to be sent.
+func (s *resync) sends(bytes int) {
+	s.sent.Add(int64(bytes))
+	s.v.node.throttle.total.Add(int64(bytes))
+	s.v.node.throttle.charge(bytes)
+}
+
+// streaming says whether an operation of the live stream may still be on its way to the replica.
+func (s *resync) streaming(seq vol.Seq) bool {
+	s.v.mu.Lock()
+	defer s.v.mu.Unlock()
+	f := s.v.owner.follower(s.peer)
+	return f != nil && f.mirror && f.acked < seq
 }
 
 // waits counts the open calls to a replica during an activation. Without an open call this node itself
@@ -142,11 +167,13 @@ func (s *resync) takeOff() error {
 // places returns how many chunks or parcels may be under way.
 func (s *resync) places(now Instant) int32 {
 	t, queue := &s.v.node.throttle, &s.v.node.resyncs
-	switch {
+	switch kept := s.schedule.kept(now, s.done.Load(), s.total.Load()); {
 	case !t.working(now):
 		return queue.share(quietChunks)
-	case s.schedule.kept(now, s.done.Load(), s.total.Load()) && t.felt(now):
+	case kept && t.felt(now):
 		return gentleChunks
+	case !kept && s.schedule != (schedule{}): // it is late
+		return queue.share(sentChunks)
 	}
 	return queue.share(int32(min(max(t.usualWrite()/chunkWait, parallelChunks), sentChunks)))
 }

@@ -144,7 +144,7 @@ func (j *chunkJob) survey(fps []dedup.Fingerprint) error {
 		return err
 	}
 	j.sc.Fingerprints, j.sc.Index, j.sc.Blocks = fps, nil, nil
-	rep, err := s.call(j.method(wire.SyncCompare, wire.SnapCompare), j.meta()[wire.HeaderLen:], nil)
+	rep, err := s.callBulk(j.method(wire.SyncCompare, wire.SnapCompare), j.meta(), nil)
 	if err != nil {
 		return err
 	}
@@ -260,14 +260,12 @@ func (j *chunkJob) apply() (link.Reply, error) {
 		return link.Reply{}, err
 	}
 	j.sc.Version = version[0]
-	s.sent.Add(int64(n))
-	s.v.node.throttle.total.Add(int64(n))
-	s.v.node.throttle.charge(n)
-	h := wire.Header{Volume: uint64(s.v.id), Epoch: uint64(s.epoch)}
-	s.waits(1, false)
-	r, err := s.link.CallBulk(h, j.method(wire.SyncApply, wire.SnapApply), j.meta(), j.room.buf[:n], s.ctx.Done())
-	s.waits(-1, err == nil)
-	return r, err
+	s.sends(n)
+	if j.snapshot == 0 && s.streaming(j.sc.Version) {
+		// Y5: the chunk must not overtake its own writes. An older one would change it before its digest is made.
+		return s.call(wire.SyncApply, j.meta()[wire.HeaderLen:], j.room.buf[:n])
+	}
+	return s.callBulk(j.method(wire.SyncApply, wire.SnapApply), j.meta(), j.room.buf[:n])
 }
 
 // current returns true if the contents read belong to the surveyed fingerprints: a write may have come

@@ -13,13 +13,27 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// mirrorWindow is how many operations a replica that is being filled may be behind. A larger one lets hosts keep more
-// of their rate where the replica's pages are not in RAM, but the resync takes longer. mirrorStall is how long the
-// replica may make no progress before its resync starts over.
+// A replica that is being filled may be mirrorWindow operations behind, or about mirrorBytes if they are long. More
+// lets hosts keep more of their rate where the replica's pages are not in RAM, but the resync waits in the same queue.
+// mirrorStall is how long the replica may make no progress before its resync starts over.
 const (
 	mirrorWindow = 256
+	mirrorBytes  = 4 << 20
 	mirrorStall  = 2 * time.Second
 )
+
+// streams notes an operation that was sent to a replica that is being filled.
+func (f *follower) streams(w *work) {
+	f.opBytes += (len(w.buf) - f.opBytes) / 16
+	if w.hasRefs() || w.op.Kind == lsfs.OpClone {
+		f.refs = w.op.ID.Seq
+	}
+}
+
+// window returns how many operations a replica that is being filled may be behind.
+func (f *follower) window() vol.Seq {
+	return vol.Seq(mirrorBytes / min(max(f.opBytes, mirrorBytes/mirrorWindow), mirrorBytes))
+}
 
 // mirrorsStuck ends the resyncs of replicas that delay initiators without making progress. Called with
 // mu.
@@ -28,7 +42,7 @@ func (o *ownerState) mirrorsStuck(now Instant, g *reign.Machine, next vol.Seq, l
 		if !f.mirror || f.link == nil || g.NeedsAck(f.id) {
 			continue
 		}
-		slack := vol.Seq(mirrorWindow)
+		slack := f.window()
 		if f.joining || f.acked < f.refs {
 			slack = 1 // initiators wait for everything that was sent to it
 		}

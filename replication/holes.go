@@ -37,10 +37,10 @@ func (d *difference) takeHoles(ctx context.Context, c Copy) []uint32 {
 // clear has the replica make holes of chunks, with this version. It returns the chunks that have to be compared
 // instead. After an error these are all the rest, and comparing them meets the cause.
 func (s *resync) clear(holes []uint32, version vol.Seq) (left []uint32) {
-	meta := binary.LittleEndian.AppendUint64(nil, uint64(version))
+	head := binary.LittleEndian.AppendUint64(wire.Begin(nil), uint64(version))
 	for len(holes) > 0 {
 		some := holes[:min(len(holes), clearChunks)]
-		rep, err := s.call(wire.Clear, meta, appendChunks(some, wire.MaxData))
+		rep, err := s.callBulk(wire.Clear, head, appendChunks(some, wire.MaxData))
 		if err != nil {
 			break
 		}

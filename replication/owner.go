@@ -155,7 +155,7 @@ func (v *Volume) retireLocked(list []*work) []*work {
 			if f.acked < f.refs || f.joining {
 				committed = min(committed, f.acked)
 			} else {
-				committed = min(committed, f.acked+mirrorWindow)
+				committed = min(committed, f.acked+f.window())
 			}
 		}
 	}

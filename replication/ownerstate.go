@@ -50,6 +50,7 @@ type follower struct {
 	joining bool       // mirror, about to be proposed: counts as if in sync (M4)
 	filled  bool       // mirror that has everything: operations sent to it must be stored here, too (sole)
 	refs    vol.Seq    // newest operation with references that was sent to a mirror
+	opBytes int        // mirror: moving average of the contents of its operations
 	owed    int        // its requests for contents that are still being read here
 	seen    vol.Seq    // value of acked at since, to see the progress of a mirror
 	since   Instant

@@ -177,7 +177,7 @@ func (s *resync) sendParcel(p *parcel) error {
 		}
 		i = j
 	}
-	rep, err := s.call(p.method(wire.MissedCompare, wire.SnapMissedCompare), p.meta()[wire.HeaderLen:], nil)
+	rep, err := s.callBulk(p.method(wire.MissedCompare, wire.SnapMissedCompare), p.meta(), nil)
 	if err != nil {
 		return err
 	}
@@ -235,12 +235,8 @@ func (p *parcel) send() error {
 	}
 	p.sc.Index, p.sc.Blocks = index[:kept], blocks[:kept]
 	r.pack(p.sc.Blocks)
-	n := r.fill
-	s.sent.Add(int64(n))
-	s.v.node.throttle.total.Add(int64(n))
-	s.v.node.throttle.charge(n)
-	h := wire.Header{Volume: uint64(s.v.id), Epoch: uint64(s.epoch)}
-	_, err := s.link.CallBulk(h, p.method(wire.MissedApply, wire.SnapMissedApply), p.meta(), r.buf[:n], s.ctx.Done())
+	s.sends(r.fill)
+	_, err := s.callBulk(p.method(wire.MissedApply, wire.SnapMissedApply), p.meta(), r.buf[:r.fill])
 	return err
 }
 

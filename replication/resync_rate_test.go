@@ -62,6 +62,38 @@ func (b *bench) inVirtualTime() {
 	b.clock = func() Instant { return Instant(time.Since(began)) + 1e15 }
 }
 
+// behind is inVirtualTime, and the links of node 1 go through a line.
+func (b *bench) behind(line *lab.Line) {
+	b.inVirtualTime()
+	b.wire = func(from NodeID, conn net.Conn) net.Conn {
+		if from == 1 {
+			conn = line.Put(conn)
+		}
+		return conn
+	}
+}
+
+// onPaced starts a node on a file in dir whose speed can be limited. The first start makes the file.
+func (b *bench) onPaced(id NodeID, dir string, size int64) (n *testNode, disk *devicetest.Paced) {
+	path := filepath.Join(dir, fmt.Sprint(id))
+	if _, err := os.Stat(path); err != nil {
+		err := lsfs.Format(b.t.Context(), lsfs.FormatConfig{Devices: []string{path}, Sizes: []int64{size},
+			SegmentBytes: 16 << 20})
+		if err != nil {
+			b.t.Fatal(err)
+		}
+	}
+	n = b.startWith(id, lsfs.Config{Devices: []string{path}, OpenDevice: func(path string) (device.Device, error) {
+		d, err := device.Open(path, device.Options{})
+		if err != nil {
+			return d, err
+		}
+		disk = devicetest.Pace(d)
+		return disk, nil
+	}})
+	return n, disk
+}
+
 func (c *resyncCase) rate(t *testing.T, dir string) {
 	volume := 256 << 20
 	line := &lab.Line{}
@@ -81,43 +113,21 @@ func (c *resyncCase) rate(t *testing.T, dir string) {
 		}
 	}
 	b := newBench(t)
-	b.inVirtualTime()
-	b.wire = func(from NodeID, conn net.Conn) net.Conn {
-		if from == 1 {
-			conn = line.Put(conn)
-		}
-		return conn
-	}
+	b.behind(line)
 	done := make(chan string, 10)
 	b.told = func(id NodeID, code, text string) {
 		if id == 1 && code == "resync-done" {
 			done <- text
 		}
 	}
-	var disks [3]*devicetest.Paced
-	config := func(id NodeID) lsfs.Config {
-		path := filepath.Join(dir, fmt.Sprint(id))
-		if err := lsfs.Format(t.Context(), lsfs.FormatConfig{Devices: []string{path}, Sizes: []int64{3 * int64(volume)},
-			SegmentBytes: 16 << 20}); err != nil {
-			t.Fatal(err)
-		}
-		return lsfs.Config{Devices: []string{path}, OpenDevice: func(path string) (device.Device, error) {
-			d, err := device.Open(path, device.Options{})
-			if err != nil {
-				return d, err
-			}
-			disks[id] = devicetest.Pace(d)
-			return disks[id], nil
-		}}
-	}
-	a := b.startWith(1, config(1))
+	a, own := b.onPaced(1, dir, 3*int64(volume))
 	b.create(uint64(volume), 1)
 	fillVolume(t, a, volume, blockSize)
 	eventually(t, "nobody works", func() bool { return !a.throttle.working(a.now()) })
 	line.Set(c.line, c.trip/2)
-	disks[1].Set(c.disk, c.flush)
-	n := b.startWith(2, config(2))
-	disks[2].Set(c.disk, c.flush)
+	own.Set(c.disk, c.flush)
+	n, disk := b.onPaced(2, dir, 3*int64(volume))
+	disk.Set(c.disk, c.flush)
 	text := <-done
 	line.Set(0, 0)
 	took, err := time.ParseDuration(text[strings.LastIndex(text, " ")+1:])

@@ -164,16 +164,16 @@ func (v *Volume) sequence(w *work) {
 	if w.op.Kind == lsfs.OpState {
 		nameState(&w.op)
 	}
-	if v.owner.sample.write && w.req != nil {
+	if v.owner.sample.write && (w.req != nil || w.ask != nil) {
 		v.owner.sample.write, v.owner.sample.seq, v.owner.sample.at = false, v.next, v.node.now()
 	}
 	v.next++
 	v.owner.flight.push(w)
 	for _, f := range v.owner.followers {
 		if f.link != nil {
-			w.queueOn(f.link)
-			if f.mirror && (w.hasRefs() || w.op.Kind == lsfs.OpClone) {
-				f.refs = w.op.ID.Seq
+			if w.queueOn(f.link); f.mirror {
+				f.streams(w)
+				v.node.throttle.streamed.Add(int64(len(w.buf)))
 			}
 		}
 	}

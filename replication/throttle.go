@@ -28,6 +28,7 @@ type throttle struct {
 	ceiling  atomic.Int64 // bytes a second; 0: no limit
 	bearable atomic.Int64 // latency of commands that hosts bear while a volume has one good copy, in nanoseconds
 	total    atomic.Int64 // bytes of contents sent since the start
+	streamed atomic.Int64 // bytes that hosts have written to replicas being filled, since judged
 
 	mu          sync.Mutex
 	read, write foreground
@@ -181,12 +182,18 @@ func (t *throttle) judge(at Instant, lone bool) {
 	if at-t.judged < judgeEvery {
 		return
 	}
-	achieved := t.sent / time.Duration(at-t.judged).Seconds()
+	seconds := time.Duration(at - t.judged).Seconds()
+	achieved, streamed := t.sent/seconds, float64(t.streamed.Swap(0))/seconds
 	t.judged, t.sent = at, 0
 	t.mean += (achieved - t.mean) / 3
 	var bearable time.Duration
 	if lone {
 		bearable = time.Duration(t.bearable.Load())
+	}
+	floor := float64(ResyncFloor)
+	if bearable >= BearableLatency {
+		// Hosts that fill a link or a disk wait for each other, however slow the resync is. They keep half of it.
+		floor = max(floor, streamed)
 	}
 	switch max(t.read.judge(at, bearable), t.write.judge(at, bearable)) {
 	case strainNone:
@@ -197,8 +204,8 @@ func (t *throttle) judge(at Instant, lone bool) {
 		t.raise(1.05, achieved)
 	case strainTooMuch:
 		// A resync that sends less than the floor is not the cause: a replica that has just started answers slowly.
-		if t.rate > 0 || achieved > ResyncFloor {
-			t.rate = max(cmp.Or(t.rate, max(achieved, t.mean))*0.75, ResyncFloor)
+		if t.rate > 0 || achieved > floor {
+			t.rate = max(cmp.Or(t.rate, max(achieved, t.mean))*0.75, floor)
 		}
 	}
 }

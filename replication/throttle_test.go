@@ -140,6 +140,33 @@ func TestThrottleExpectsMirror(t *testing.T) {
 	}
 }
 
+// TestThrottleBesideStream (Y6): with one good copy a resync may send as much as hosts write, however long they wait.
+func TestThrottleBesideStream(t *testing.T) {
+	const stream = 60 << 20
+	for name, c := range map[string]struct {
+		lone     bool
+		bearable time.Duration
+		want     float64
+	}{
+		"one copy":                     {true, BearableLatency, stream},
+		"two copies":                   {false, BearableLatency, ResyncFloor},
+		"the administrator wants less": {true, BearableLatency / 2, ResyncFloor},
+	} {
+		at := 100 * second
+		th := &throttle{judged: at, rate: 2 * stream}
+		th.bearable.Store(int64(c.bearable))
+		for range 20 {
+			at += judgeEvery
+			th.streamed.Add(stream * int64(judgeEvery) / int64(second))
+			th.write.observe(at, time.Second, copying)
+			th.judge(at, c.lone)
+		}
+		if th.rate != c.want {
+			t.Errorf("%s: the limit is %.0f MiB/s", name, th.rate/(1<<20))
+		}
+	}
+}
+
 // The first limit follows the rate of the last second, not that of a gap between two bursts.
 func TestThrottleBursts(t *testing.T) {
 	at := 100 * second
@@ -242,8 +269,8 @@ func TestPlaces(t *testing.T) {
 		{"reads feel it", m.away[2], back, 0, 3 * time.Millisecond, time.Millisecond, gentleChunks},
 		{"a slow beginning", m.away[2], back + second, 0, 0, 3 * time.Millisecond, gentleChunks},
 		{"on time", m.away[2], back + 5*second, 51, 0, 3 * time.Millisecond, gentleChunks},
-		{"behind", m.away[2], back + 5*second, 49, 0, 3 * time.Millisecond, parallelChunks},
-		{"too late", m.away[2], back + 9*second, 100, 0, 3 * time.Millisecond, parallelChunks},
+		{"behind", m.away[2], back + 5*second, 49, 0, 3 * time.Millisecond, sentChunks},
+		{"too late", m.away[2], back + 9*second, 100, 0, 3 * time.Millisecond, sentChunks},
 		{"no list", nil, back, 0, 0, 3 * time.Millisecond, parallelChunks},
 	} {
 		n := &Node{cfg: Config{Clock: func() Instant { return back }}}

@@ -1,16 +1,19 @@
 package link
 
-import "github.com/twinsan/twinsan/replication/wire"
+import (
+	"slices"
+
+	"github.com/twinsan/twinsan/replication/wire"
+)
 
 // The contents of a chunk are a megabyte, and a resync would spend a third of its processor time on
 // copying them between buffers. So they stay in one buffer at each end. The owner reads them from its
 // store into a buffer of its own, and the link writes them from there. The replica reads them from the
 // link into a Body, and its store writes them from there.
 
-// bulk is a frame with a long data part. Bulk frames are written one at a time, between the writes of
-// out, so that an operation or a beacon never waits for more than one of them. So a frame that is
-// queued later may overtake a bulk frame. Until the bulk frame's call has been answered, no later frame
-// in the stream may depend on it. The owner ensures that by locking the chunk's range (Y4).
+// bulk is a frame of a resync. Bulk frames do not stand in line behind the frames of out, of which hosts can queue
+// hundreds of MiB. The two kinds take turns, and each gets half of a full link. So a bulk frame may overtake earlier
+// frames, and later ones may overtake it. Its sender makes sure that neither matters (Y4, Y11, Y13).
 //
 // BOUNDED: each one belongs to a call that a goroutine waits for.
 type bulk struct {
@@ -18,21 +21,25 @@ type bulk struct {
 	head, data []byte
 }
 
-// bulkMin is the shortest data part that gets a write of its own.
-const bulkMin = 64 << 10
+const (
+	// bulkMin is the shortest data part that gets a write of its own on an idle link.
+	bulkMin = 64 << 10
+	// bulkTurn is the number of bytes after which a turn of bulk frames ends.
+	bulkTurn = 256 << 10
+)
 
-// CallBulk is Call for a long data part, which is not copied. head has room for a header, followed by
-// the meta part. head and data belong to the link until the call returns. After an error the caller
+// CallBulk is Call for a frame that need not keep its place, and whose data part is not copied. head has room for a
+// header, followed by the meta part. head and data belong to the link until the call returns. After an error the caller
 // must never reuse them, because the link may still be writing them.
 func (l *Link) CallBulk(h wire.Header, method wire.Method, head, data []byte, cancel <-chan struct{}) (Reply, error) {
-	if len(data) < bulkMin {
-		return l.Call(h, method, head[wire.HeaderLen:], data, cancel)
-	}
 	c := Pending{answer: make(chan Reply, 1)}
 	out := l.Begin()
-	if l.err != nil {
+	switch {
+	case l.err != nil:
 		c.answer <- Reply{err: l.err}
-	} else {
+	case len(data) < bulkMin && !l.writing && l.out.len() <= inlineUnsent:
+		out = wire.AppendFrame(out, l.enlist(&c, h, method), head[wire.HeaderLen:], data)
+	default:
 		h = l.enlist(&c, h, method)
 		l.bulk = append(l.bulk, bulk{c.id, wire.EndBefore(head, 0, h, len(head)-wire.HeaderLen, len(data)), data})
 	}
@@ -41,24 +48,40 @@ func (l *Link) CallBulk(h wire.Header, method wire.Method, head, data []byte, ca
 	return l.Wait(c, cancel)
 }
 
-// writeBulkLocked writes one bulk frame, and unlocks the mutex meanwhile.
+// writeBulkLocked gives the bulk frames a write of their own, and unlocks the mutex meanwhile.
 func (l *Link) writeBulkLocked() {
-	b := l.bulk[0]
-	n := copy(l.bulk, l.bulk[1:])
-	l.bulk[n] = bulk{}
-	l.bulk = l.bulk[:n]
-	l.pending.Store(l.out.len() > 0 || n > 0)
-	if l.calls[b.id] == nil {
-		return // the call was cancelled
-	}
-	l.ahead.Add(int64(len(b.head) + len(b.data)))
 	l.mu.Unlock()
 	w := l.beginWrite()
-	w.write(b.head)
-	w.write(b.data)
+	l.passBulk(&w)
 	err := w.end()
 	l.mu.Lock()
 	if err != nil {
 		l.failLocked(err)
 	}
+}
+
+// passBulk passes one turn of bulk frames to w. The other frames are owed as many bytes afterwards.
+func (l *Link) passBulk(w *writer) {
+	for l.owed = 0; l.owed < bulkTurn && w.err == nil; {
+		b, ok := l.takeBulk()
+		if !ok {
+			return
+		}
+		l.ahead.Add(int64(len(b.head) + len(b.data)))
+		l.owed += len(b.head) + len(b.data)
+		w.write(b.head)
+		w.write(b.data)
+	}
+}
+
+// takeBulk returns the oldest bulk frame whose call was not cancelled.
+func (l *Link) takeBulk() (b bulk, ok bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for !ok && len(l.bulk) > 0 {
+		b = l.bulk[0]
+		l.bulk, ok = slices.Delete(l.bulk, 0, 1), l.calls[b.id] != nil
+	}
+	l.pending.Store(l.out.len() > 0 || len(l.bulk) > 0)
+	return b, ok
 }

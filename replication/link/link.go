@@ -31,13 +31,14 @@ type Link struct {
 	mu      sync.Mutex
 	out     queue  // frames not yet given to the writer
 	spare   queue  // the other one of the pair
-	bulk    []bulk // long frames, which are not in out
+	bulk    []bulk // frames of resyncs, which are not in out
 	writing bool
 	err     error
 	calls   map[uint64]chan Reply
 	callID  uint64
 
 	express express
+	owed    int          // used by the writer: bytes of out that go before the next bulk frame
 	pending atomic.Bool  // out is not empty
 	ahead   atomic.Int64 // bytes written since the last read: the peer may not have read them
 	wake    chan struct{}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/twinsan/twinsan/dedup"
@@ -41,7 +42,7 @@ func TestBulkTurns(t *testing.T) {
 	l := New(2, g, noClock, 0)
 	var group sync.WaitGroup
 	group.Go(l.Write)
-	data := make([]byte, bulkMin)
+	data := make([]byte, bulkTurn)
 	abandon, abandoned := make(chan struct{}), make(chan error, 1)
 	errs := make(chan error, 4)
 	queued := func(n int) {
@@ -112,6 +113,39 @@ func TestBulkTurns(t *testing.T) {
 	}
 	close(g.permits)
 	group.Wait()
+}
+
+// TestBulkOvertakes: frames of a resync, short ones too, do not wait for the end of a long queue. They share the link
+// with it by bytes.
+func TestBulkOvertakes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := &gate{permits: make(chan struct{}), writes: make(chan []byte, 100)}
+		l := New(2, g, noClock, 0)
+		go l.Write()
+		defer l.Fail(net.ErrClosed)
+		long := make([]byte, bulkTurn)
+		for _, name := range []byte("12345") {
+			head := append(wire.Begin(l.Begin()), name)
+			l.QueueWith(head, long, &Readers{})
+		}
+		l.Send()
+		for i, size := range []int{0, 2 * bulkTurn, bulkTurn} {
+			synctest.Wait()
+			go l.CallBulk(wire.Header{}, wire.SyncApply, append(wire.Begin(nil), byte('A'+i)), make([]byte, size), nil)
+		}
+		synctest.Wait()
+		order := ""
+		for len(order) < 8 {
+			g.permits <- struct{}{}
+			if w := <-g.writes; len(w) == wire.HeaderLen+1 {
+				order += string(w[wire.HeaderLen:])
+			}
+		}
+		close(g.permits)
+		if order != "1AB23C45" {
+			t.Errorf("the order is %s", order)
+		}
+	})
 }
 
 // someFrames returns frames as a link carries them: calls, and operations between them.

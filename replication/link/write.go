@@ -47,18 +47,22 @@ func (w *writer) end() error {
 	return w.err
 }
 
-// writeQueue passes all bytes of q to w, in order. With yield, later express frames overtake them. These get
-// half of the link at most.
+// writeQueue passes all bytes of q to w, in order. With yield, later express frames overtake them, and so do bulk
+// frames. Neither kind gets more bytes than q.
 func (l *Link) writeQueue(w *writer, q *queue, yield bool) {
 	w.write(q.express)
 	at, owed := 0, len(q.express)
-	for _, a := range q.attached {
+	for i, a := range q.attached {
+		if i > 0 && l.owed <= 0 && yield {
+			l.passBulk(w)
+		}
 		w.write(q.frames[at:a.at])
 		if a.readers != nil {
 			w.write(a.data)
 			a.readers.n.Add(-1) // not later: the peer's answer may come while the rest is written
 		}
-		if owed -= a.at - at + len(a.data); owed <= 0 && yield {
+		n := a.at - at + len(a.data)
+		if l.owed, owed = l.owed-n, owed-n; owed <= 0 && yield {
 			owed = l.overtake(w)
 		}
 		at = a.at
