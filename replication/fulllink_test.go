@@ -3,6 +3,7 @@ package replication
 import (
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -23,7 +24,7 @@ func TestFullLink(t *testing.T) {
 				const piece, rate, quiet = 256 << 10, 4 << 20, vol.ID(2)
 				b := newBench(t)
 				b.inVirtualTime()
-				b.wire = func(_ NodeID, conn net.Conn) net.Conn { return paced{conn, rate} }
+				b.wire = func(_ NodeID, conn net.Conn) net.Conn { return paced{conn, bytesPerSecond(rate)} }
 				_, start, _ := b.onDisks(2)
 				a, other := b.pairBy(start, 64*piece)
 				defer b.stopAll()
@@ -65,13 +66,66 @@ func TestFullLink(t *testing.T) {
 	}
 }
 
+// flooded starts two nodes whose link takes what rate says, and 48 long writes to volume 1, which the caller waits for.
+func flooded(t *testing.T, rate *atomic.Int64) (b *bench, owner *testNode, hosts *sync.WaitGroup) {
+	const writes, piece = 48, 256 << 10
+	b, hosts = newBench(t), &sync.WaitGroup{}
+	b.inVirtualTime()
+	b.wire = func(_ NodeID, conn net.Conn) net.Conn { return paced{conn, rate} }
+	_, start, _ := b.onDisks(2)
+	owner, _ = b.pairBy(start, (writes+1)*piece)
+	for i := range uint64(writes) {
+		hosts.Go(func() { owner.write(t, (i+1)*piece, pattern(i, piece)) })
+	}
+	synctest.Wait()
+	return b, owner, hosts
+}
+
+// TestShortBesideLong (L7): a short write does not wait for all long ones that came before it. These take 750 ms.
+func TestShortBesideLong(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, owner, hosts := flooded(t, bytesPerSecond(16<<20))
+		defer b.stopAll()
+		began := time.Now()
+		if owner.write(t, 0, pattern(1, blockSize)); time.Since(began) > 100*time.Millisecond {
+			t.Errorf("it took %s", time.Since(began))
+		}
+		if hosts.Wait(); time.Since(began) > 800*time.Millisecond {
+			t.Errorf("the long ones took %s: the link was idle", time.Since(began))
+		}
+		b.equal()
+	})
+}
+
+// TestPostponedWithoutReplica (L7): the link stands still. Postponed writes go on when the replica is struck, and not
+// only when the link is closed.
+func TestPostponedWithoutReplica(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rate := bytesPerSecond(16 << 20)
+		b, _, hosts := flooded(t, rate)
+		defer b.stopAll()
+		began := time.Now()
+		rate.Store(1 << 10)
+		if hosts.Wait(); time.Since(began) > 3*time.Second {
+			t.Errorf("the writes took %s", time.Since(began))
+		}
+		rate.Store(16 << 20)
+	})
+}
+
+func bytesPerSecond(n int64) *atomic.Int64 {
+	var rate atomic.Int64
+	rate.Store(n)
+	return &rate
+}
+
 // paced is a connection that takes so many bytes a second.
 type paced struct {
 	net.Conn
-	rate int
+	rate *atomic.Int64
 }
 
 func (p paced) Write(b []byte) (int, error) {
-	time.Sleep(time.Duration(len(b)) * time.Second / time.Duration(p.rate))
+	time.Sleep(time.Duration(len(b)) * time.Second / time.Duration(p.rate.Load()))
 	return p.Conn.Write(b)
 }

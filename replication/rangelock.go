@@ -97,6 +97,9 @@ type rangeLock struct {
 	waiters holdList
 	alone   int  // exclusive holders
 	freed   bool // some waiter has no blocker
+
+	gate      hold // the blocker of postponed waiters
+	postponed int
 }
 
 func slot(granule uint64) uint64 { return (granule * 0x9e3779b97f4a7c15) >> 52 }
@@ -210,6 +213,26 @@ func (l *rangeLock) acquire(h *hold) bool {
 	return false
 }
 
+// postpone queues h, and keeps it waiting until admit lets it go on. Later holds that conflict with it wait behind it.
+func (l *rangeLock) postpone(h *hold) {
+	l.mark(h, 1)
+	h.blocker, h.waited = &l.gate, true
+	l.waiters.push(h)
+	l.postponed++
+}
+
+// admit lets the oldest postponed waiter go on, as if its blocker had left.
+func (l *rangeLock) admit(next func(*work)) {
+	for w := l.waiters.head; w != nil; w = w.next {
+		if w.blocker == &l.gate {
+			w.blocker, l.freed = nil, true
+			l.postponed--
+			break
+		}
+	}
+	l.rescan(next)
+}
+
 func (l *rangeLock) grant(h *hold) {
 	h.granted = true
 	l.holders(h).push(h)
@@ -232,6 +255,9 @@ func (l *rangeLock) leave(h *hold) {
 		if w.blocker == h {
 			w.blocker, l.freed = nil, true
 		}
+	}
+	if h.blocker == &l.gate {
+		l.postponed--
 	}
 	h.blocks, h.blocker = false, nil
 	if !h.granted {

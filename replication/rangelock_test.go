@@ -65,6 +65,20 @@ func TestRangeLockShared(t *testing.T) {
 	}
 }
 
+// TestRangeLockPostponed (L7): a postponed write keeps its place before later ones to its blocks, and before no others.
+func TestRangeLockPostponed(t *testing.T) {
+	var l rangeLock
+	first, second := &hold{end: 9, exclusive: true, work: &work{}}, &hold{start: 9, end: 20, exclusive: true, work: &work{}}
+	l.postpone(first)
+	l.postpone(second)
+	if l.acquire(&hold{start: 8, end: 9}) || l.clear(8, 9) || l.idle() || !l.acquire(&hold{start: 20, end: 21}) {
+		t.Error("postponed writes do not count as waiters")
+	}
+	if l.admit(func(*work) {}); !first.granted || second.granted {
+		t.Errorf("granted: %t for the first, %t for the second", first.granted, second.granted)
+	}
+}
+
 // TestRangeLockOfAClone: the source is shared with readers and other clones, kept
 // from writers, and both ranges come at once.
 func TestRangeLockOfAClone(t *testing.T) {
@@ -127,8 +141,14 @@ func TestRangeLockRandom(t *testing.T) {
 				h.from = place()
 				h.to = h.from + 1 + vol.BlockNo(r.Uint64N(8))
 			}
-			l.acquire(h)
-			live[h] = true
+			if live[h] = true; r.IntN(8) == 0 {
+				l.postpone(h)
+			} else {
+				l.acquire(h)
+			}
+		}
+		if r.IntN(16) == 0 {
+			l.admit(nil)
 		}
 		for a := range live {
 			if a.exclusive && a.end > a.start && l.clear(a.start, a.end) {
@@ -146,12 +166,17 @@ func TestRangeLockRandom(t *testing.T) {
 				}
 			}
 		}
-		ahead := map[*hold]bool{}
+		ahead, postponed := map[*hold]bool{}, 0
 		for w := l.waiters.head; w != nil; w = w.next {
-			if b := w.blocker; !live[b] || !b.conflicts(w) || !b.granted && !ahead[b] {
+			if b := w.blocker; b == &l.gate {
+				postponed++
+			} else if !live[b] || !b.conflicts(w) || !b.granted && !ahead[b] {
 				t.Fatalf("[%d,%d) waits for nothing", w.start, w.end)
 			}
 			ahead[w] = true
+		}
+		if postponed != l.postponed {
+			t.Fatalf("%d are postponed, and %d counted", postponed, l.postponed)
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/twinsan/twinsan/lsfs"
+	"github.com/twinsan/twinsan/replication/link"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -21,12 +22,35 @@ func (v *Volume) enqueue(w *work, elsewhere func()) {
 		return
 	}
 	var refused []*work
-	if v.locks.acquire(&w.hold) {
+	if l := v.owner.backlogged(len(w.buf)); l != nil {
+		v.postpone(w, l)
+	} else if v.locks.acquire(&w.hold) {
 		v.start(w)
 		refused = v.dropRefused(nil)
 	}
 	v.mu.Unlock()
 	n.finish(refused)
+}
+
+// postpone has a long write wait for its turn on a full link (L7). It stands in line for its range meanwhile, so all
+// that holds for such writes holds for it. Called with mu.
+func (v *Volume) postpone(w *work, l *link.Link) {
+	v.locks.postpone(&w.hold)
+	v.node.spawn(func() { // BOUNDED: by the works of the node
+		l.AfterBacklog(func() { v.admit(1) })
+		v.node.Kick()
+	})
+}
+
+// admit lets up to n postponed writes go on.
+func (v *Volume) admit(n int) {
+	v.mu.Lock()
+	for range min(n, v.locks.postponed) {
+		v.locks.admit(v.start)
+	}
+	refused := v.dropRefused(nil)
+	v.mu.Unlock()
+	v.node.finish(refused)
 }
 
 // start sequences w, whose range has just been locked. If the ordered state has changed and forbids w

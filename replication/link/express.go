@@ -2,9 +2,9 @@ package link
 
 import "sync/atomic"
 
-// Hosts may bring writes faster than a link carries them, until hundreds of MiB wait in its queue: seconds at 1 Gbit/s.
-// Some frames are of no use that late, because their age counts: beacons and their answers (L1), and forwarded requests
-// (Z3). These express frames overtake the others, and keep their order among themselves.
+// Hosts may bring short writes, or ask for reads, faster than a link carries them, until hundreds of MiB wait in its
+// queue: seconds at 1 Gbit/s. Some frames are of no use that late, because their age counts: beacons and their answers
+// (L1), and forwarded requests (Z3). These express frames overtake the others, and keep their order among themselves.
 
 const (
 	// expressEvery is how many bytes of other frames may be written before the express frames get their turn.
@@ -17,37 +17,19 @@ const (
 type express struct {
 	spare []byte // used by the writer
 
-	full    atomic.Bool   // expressMax bytes wait
-	waiting atomic.Int32  // callers of WithRoom
-	turn    chan struct{} // has a value while one of them is first
-	room    chan struct{} // gets a value when full ends
+	full atomic.Bool // expressMax bytes wait
+	line             // callers of WithRoom
 }
 
 // Crowded says whether an express frame with data should wait for its turn, by WithRoom.
 func (l *Link) Crowded() bool { return l.express.full.Load() || l.express.waiting.Load() > 0 }
 
 // WithRoom calls queue when few express frames wait, or when the link is closed. Callers take turns.
-func (l *Link) WithRoom(queue func()) {
-	x := &l.express
-	x.waiting.Add(1)
-	defer x.waiting.Add(-1)
-	x.turn <- struct{}{}
-	defer func() { <-x.turn }()
-	for x.full.Load() && !l.over.Load() {
-		select {
-		case <-x.room:
-		case <-l.closed:
-		}
-	}
-	queue()
-}
+func (l *Link) WithRoom(queue func()) { l.express.pass(l.express.full.Load, l.closed, queue) }
 
 // taken notes that the writer has taken the express frames. Called with mu.
 func (x *express) taken() {
 	if x.full.Swap(false) {
-		select {
-		case x.room <- struct{}{}:
-		default:
-		}
+		x.wake()
 	}
 }

@@ -39,6 +39,8 @@ type Link struct {
 
 	express express
 	owed    int          // used by the writer: bytes of out that go before the next bulk frame
+	long    line         // callers of AfterBacklog
+	taken   atomic.Int64 // bytes that the writer has taken from out, and not written yet
 	pending atomic.Bool  // out is not empty
 	ahead   atomic.Int64 // bytes written since the last read: the peer may not have read them
 	wake    chan struct{}
@@ -74,8 +76,9 @@ func New(peer reign.NodeID, c net.Conn, clock func() reign.Instant, late time.Du
 	l := &Link{
 		Peer: peer, Drained: make(chan struct{}), conn: c, clock: clock, late: late,
 		calls: map[uint64]chan Reply{}, wake: make(chan struct{}, 1), closed: make(chan struct{}),
-		express: express{turn: make(chan struct{}, 1), room: make(chan struct{}, 1)},
 	}
+	l.express.init()
+	l.long.init()
 	if t, ok := c.(interface{ NetConn() net.Conn }); ok {
 		l.records, _ = t.NetConn().(*recordConn)
 	}
@@ -208,6 +211,7 @@ func (l *Link) writeOutLocked(yield bool) {
 	l.express.taken()
 	l.pending.Store(len(l.bulk) > 0)
 	l.ahead.Add(int64(q.len()))
+	l.taken.Store(int64(q.len()))
 	l.mu.Unlock()
 	w := l.beginWrite()
 	l.writeQueue(&w, &q, yield)

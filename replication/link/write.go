@@ -51,7 +51,7 @@ func (w *writer) end() error {
 // frames. Neither kind gets more bytes than q.
 func (l *Link) writeQueue(w *writer, q *queue, yield bool) {
 	w.write(q.express)
-	at, owed := 0, len(q.express)
+	at, owed, left := 0, len(q.express), q.len()-len(q.express)
 	for i, a := range q.attached {
 		if i > 0 && l.owed <= 0 && yield {
 			l.passBulk(w)
@@ -62,12 +62,15 @@ func (l *Link) writeQueue(w *writer, q *queue, yield bool) {
 			a.readers.n.Add(-1) // not later: the peer's answer may come while the rest is written
 		}
 		n := a.at - at + len(a.data)
+		left -= n
+		l.passed(left)
 		if l.owed, owed = l.owed-n, owed-n; owed <= 0 && yield {
 			owed = l.overtake(w)
 		}
 		at = a.at
 	}
 	w.write(q.frames[at:])
+	l.passed(0)
 }
 
 // overtake writes the express frames that have come since the writer took its queue, and returns their length.

@@ -1,0 +1,59 @@
+package link
+
+import "sync/atomic"
+
+// line is goroutines that wait for room on a link. They take turns.
+type line struct {
+	waiting atomic.Int32
+	turn    chan struct{} // has a value while one of them is first
+	room    chan struct{} // gets a value when there may be room
+}
+
+func (x *line) init() { x.turn, x.room = make(chan struct{}, 1), make(chan struct{}, 1) }
+
+// pass calls queue when the caller is first and full returns false, or when closed is closed.
+func (x *line) pass(full func() bool, closed <-chan struct{}, queue func()) {
+	x.waiting.Add(1)
+	defer x.waiting.Add(-1)
+	x.turn <- struct{}{}
+	defer func() { <-x.turn }()
+	for open := true; open && full(); {
+		select {
+		case <-x.room:
+		case <-closed:
+			open = false
+		}
+	}
+	queue()
+}
+
+// wake has the first goroutine look again.
+func (x *line) wake() {
+	select {
+	case x.room <- struct{}{}:
+	default:
+	}
+}
+
+// Frames keep their order, so a short write waits for all long ones before it. Long writes therefore stay out of the
+// queue while it has backlogMax bytes. At 1 Gbit/s these take 9 ms.
+const backlogMax = 1 << 20
+
+// Backlogged says whether a long frame should wait for its turn, by AfterBacklog.
+func (l *Link) Backlogged() bool { return l.long.waiting.Load() > 0 || l.backlog() }
+
+// AfterBacklog calls queue when few bytes wait to be written, or when the link is closed. Callers take turns.
+func (l *Link) AfterBacklog(queue func()) { l.long.pass(l.backlog, l.closed, queue) }
+
+func (l *Link) backlog() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.err == nil && l.out.len()+int(l.taken.Load()) >= backlogMax
+}
+
+// passed notes that the writer has so many bytes left of the queue that it took.
+func (l *Link) passed(left int) {
+	if l.taken.Store(int64(left)); left < backlogMax && l.long.waiting.Load() > 0 {
+		l.long.wake()
+	}
+}
