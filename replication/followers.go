@@ -58,9 +58,6 @@ func (o *ownerState) mirrorsStuck(now Instant, g *reign.Machine, next vol.Seq, l
 	}
 }
 
-// longBytes is the length from which a write waits for its turn on a full link.
-const longBytes = 48 << 10
-
 // backlogged returns a link to a replica on which a write of so many bytes should wait for its turn, or nil.
 func (o *ownerState) backlogged(bytes int) *link.Link {
 	for _, f := range o.followers {

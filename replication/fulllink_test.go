@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"bytes"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -97,6 +98,35 @@ func TestShortBesideLong(t *testing.T) {
 	})
 }
 
+// TestShortBesideLongReads (L7): the same for reads through the other node.
+func TestShortBesideLongReads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const reads, piece = 48, 256 << 10
+		b := newBench(t)
+		b.inVirtualTime()
+		b.wire = func(_ NodeID, conn net.Conn) net.Conn { return paced{conn, bytesPerSecond(16 << 20)} }
+		_, start, _ := b.onDisks(2)
+		owner, other := b.pairBy(start, piece)
+		defer b.stopAll()
+		content := pattern(1, piece)
+		owner.write(t, 0, content)
+		var hosts sync.WaitGroup
+		for range reads {
+			hosts.Go(func() {
+				if !bytes.Equal(other.read(t, 0, piece), content) {
+					t.Error("a read has other content")
+				}
+			})
+		}
+		time.Sleep(50 * time.Millisecond)
+		began := time.Now()
+		if other.read(t, 0, blockSize); time.Since(began) > 400*time.Millisecond {
+			t.Errorf("it took %s", time.Since(began))
+		}
+		hosts.Wait()
+	})
+}
+
 // TestPostponedWithoutReplica (L7): the link stands still. Postponed writes go on when the replica is struck, and not
 // only when the link is closed.
 func TestPostponedWithoutReplica(t *testing.T) {
@@ -119,7 +149,7 @@ func bytesPerSecond(n int64) *atomic.Int64 {
 	return &rate
 }
 
-// paced is a connection that takes so many bytes a second.
+// paced is a connection that takes so many bytes a second, in each direction.
 type paced struct {
 	net.Conn
 	rate *atomic.Int64
@@ -128,4 +158,10 @@ type paced struct {
 func (p paced) Write(b []byte) (int, error) {
 	time.Sleep(time.Duration(len(b)) * time.Second / time.Duration(p.rate.Load()))
 	return p.Conn.Write(b)
+}
+
+func (p paced) Read(b []byte) (int, error) {
+	n, err := p.Conn.Read(b)
+	time.Sleep(time.Duration(n) * time.Second / time.Duration(p.rate.Load()))
+	return n, err
 }

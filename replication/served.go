@@ -148,6 +148,25 @@ func (s *servedRequest) done(r *Request) {
 		data = s.buf
 	}
 	res.Sum = dedup.Sum(data)
+	if len(data) >= longBytes && s.l.Backlogged() {
+		s.postpone(res, data)
+	} else {
+		s.answer(res, data)
+	}
+}
+
+// postpone has a long answer wait for its turn on a full link, so that short ones and acknowledgements pass it (L7).
+// BOUNDED: by the buffers of the sender's sessions.
+func (s *servedRequest) postpone(res wire.ForwardResult, data []byte) {
+	l := s.l
+	s.node.spawn(func() {
+		l.AfterBacklog(func() { s.answer(res, data) })
+		l.SendSoon()
+	})
+}
+
+// answer queues the answer, and returns s to its pool.
+func (s *servedRequest) answer(res wire.ForwardResult, data []byte) {
 	h := s.h
 	h.Type = wire.ForwardReply
 	l := s.l

@@ -1,10 +1,6 @@
 package link
 
-import (
-	"slices"
-
-	"github.com/twinsan/twinsan/replication/wire"
-)
+import "github.com/twinsan/twinsan/replication/wire"
 
 // The contents of a chunk are a megabyte, and a resync would spend a third of its processor time on
 // copying them between buffers. So they stay in one buffer at each end. The owner reads them from its
@@ -46,42 +42,4 @@ func (l *Link) CallBulk(h wire.Header, method wire.Method, head, data []byte, ca
 	l.Queue(out)
 	l.Send()
 	return l.Wait(c, cancel)
-}
-
-// writeBulkLocked gives the bulk frames a write of their own, and unlocks the mutex meanwhile.
-func (l *Link) writeBulkLocked() {
-	l.mu.Unlock()
-	w := l.beginWrite()
-	l.passBulk(&w)
-	err := w.end()
-	l.mu.Lock()
-	if err != nil {
-		l.failLocked(err)
-	}
-}
-
-// passBulk passes one turn of bulk frames to w. The other frames are owed as many bytes afterwards.
-func (l *Link) passBulk(w *writer) {
-	for l.owed = 0; l.owed < bulkTurn && w.err == nil; {
-		b, ok := l.takeBulk()
-		if !ok {
-			return
-		}
-		l.ahead.Add(int64(len(b.head) + len(b.data)))
-		l.owed += len(b.head) + len(b.data)
-		w.write(b.head)
-		w.write(b.data)
-	}
-}
-
-// takeBulk returns the oldest bulk frame whose call was not cancelled.
-func (l *Link) takeBulk() (b bulk, ok bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for !ok && len(l.bulk) > 0 {
-		b = l.bulk[0]
-		l.bulk, ok = slices.Delete(l.bulk, 0, 1), l.calls[b.id] != nil
-	}
-	l.pending.Store(l.out.len() > 0 || len(l.bulk) > 0)
-	return b, ok
 }

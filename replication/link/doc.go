@@ -6,6 +6,6 @@
 //
 // Link is the connection, Pending a call under way. Long data is not copied into the buffers of a link:
 // it is sent from where it is (QueueWith, CallBulk), and received into a Body. Frames whose age counts
-// overtake the others (QueueExpress). Records wraps the socket below TLS, so that a link knows whether more
-// data has come.
+// overtake the others (QueueExpress), and long ones wait outside a full queue (AfterBacklog). Records wraps
+// the socket below TLS, so that a link knows whether more data has come.
 package link

@@ -2,9 +2,9 @@ package link
 
 import "sync/atomic"
 
-// Hosts may bring short writes, or ask for reads, faster than a link carries them, until hundreds of MiB wait in its
-// queue: seconds at 1 Gbit/s. Some frames are of no use that late, because their age counts: beacons and their answers
-// (L1), and forwarded requests (Z3). These express frames overtake the others, and keep their order among themselves.
+// Hosts may bring short writes faster than a link carries them, until hundreds of MiB wait in its queue: seconds at
+// 1 Gbit/s. Some frames are of no use that late, because their age counts: beacons and their answers (L1), and
+// forwarded requests (Z3). These express frames overtake the others, and keep their order among themselves.
 
 const (
 	// expressEvery is how many bytes of other frames may be written before the express frames get their turn.

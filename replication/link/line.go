@@ -35,7 +35,7 @@ func (x *line) wake() {
 	}
 }
 
-// Frames keep their order, so a short write waits for all long ones before it. Long writes therefore stay out of the
+// Frames keep their order, so a short one waits for all long ones before it. Long frames therefore stay out of the
 // queue while it has backlogMax bytes. At 1 Gbit/s these take 9 ms.
 const backlogMax = 1 << 20
 

@@ -223,6 +223,18 @@ func (l *Link) writeOutLocked(yield bool) {
 	}
 }
 
+// writeBulkLocked gives the bulk frames a write of their own, and unlocks the mutex meanwhile.
+func (l *Link) writeBulkLocked() {
+	l.mu.Unlock()
+	w := l.beginWrite()
+	l.passBulk(&w)
+	err := w.end()
+	l.mu.Lock()
+	if err != nil {
+		l.failLocked(err)
+	}
+}
+
 // Over returns a flag that is true once the link is closed.
 func (l *Link) Over() *atomic.Bool { return &l.over }
 

@@ -2,6 +2,7 @@ package link
 
 import (
 	"net"
+	"slices"
 	"time"
 )
 
@@ -88,4 +89,30 @@ func (l *Link) overtake(w *writer) int {
 	w.write(frames)
 	l.express.spare = frames[:0]
 	return len(frames)
+}
+
+// passBulk passes one turn of bulk frames to w. The other frames are owed as many bytes afterwards.
+func (l *Link) passBulk(w *writer) {
+	for l.owed = 0; l.owed < bulkTurn && w.err == nil; {
+		b, ok := l.takeBulk()
+		if !ok {
+			return
+		}
+		l.ahead.Add(int64(len(b.head) + len(b.data)))
+		l.owed += len(b.head) + len(b.data)
+		w.write(b.head)
+		w.write(b.data)
+	}
+}
+
+// takeBulk returns the oldest bulk frame whose call was not cancelled.
+func (l *Link) takeBulk() (b bulk, ok bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for !ok && len(l.bulk) > 0 {
+		b = l.bulk[0]
+		l.bulk, ok = slices.Delete(l.bulk, 0, 1), l.calls[b.id] != nil
+	}
+	l.pending.Store(l.out.len() > 0 || len(l.bulk) > 0)
+	return b, ok
 }
