@@ -43,7 +43,7 @@ func (o *ownerState) mirrorsStuck(now Instant, g *reign.Machine, next vol.Seq, l
 			continue
 		}
 		slack := f.window()
-		if f.joining || f.acked < f.refs {
+		if f.joining || f.acked < f.refs || o.awaits == f.link {
 			slack = 1 // initiators wait for everything that was sent to it
 		}
 		if f.acked+slack >= next || f.acked != f.seen {
@@ -56,16 +56,6 @@ func (o *ownerState) mirrorsStuck(now Instant, g *reign.Machine, next vol.Seq, l
 			}
 		}
 	}
-}
-
-// backlogged returns a link to a replica on which a write of so many bytes should wait for its turn, or nil.
-func (o *ownerState) backlogged(bytes int) *link.Link {
-	for _, f := range o.followers {
-		if bytes >= longBytes && f.link != nil && f.link.Backlogged() {
-			return f.link
-		}
-	}
-	return nil
 }
 
 func (o *ownerState) follower(id NodeID) *follower {

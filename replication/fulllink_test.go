@@ -68,13 +68,20 @@ func TestFullLink(t *testing.T) {
 }
 
 // flooded starts two nodes whose link takes what rate says, and 48 long writes to volume 1, which the caller waits for.
-func flooded(t *testing.T, rate *atomic.Int64) (b *bench, owner *testNode, hosts *sync.WaitGroup) {
+// The replica is in sync, or being filled.
+func flooded(t *testing.T, rate *atomic.Int64, filled bool) (b *bench, owner *testNode, hosts *sync.WaitGroup) {
 	const writes, piece = 48, 256 << 10
 	b, hosts = newBench(t), &sync.WaitGroup{}
 	b.inVirtualTime()
 	b.wire = func(_ NodeID, conn net.Conn) net.Conn { return paced{conn, rate} }
 	_, start, _ := b.onDisks(2)
-	owner, _ = b.pairBy(start, (writes+1)*piece)
+	owner, other := b.pairBy(start, (writes+1)*piece)
+	if filled {
+		b.stop(2, other)
+		owner.write(t, 0, pattern(writes, 8*chunkBytes))
+		start(2)
+		eventually(t, "the resync", func() bool { return owner.Resyncs().SentBytes > 0 })
+	}
 	for i := range uint64(writes) {
 		hosts.Go(func() { owner.write(t, (i+1)*piece, pattern(i, piece)) })
 	}
@@ -85,7 +92,7 @@ func flooded(t *testing.T, rate *atomic.Int64) (b *bench, owner *testNode, hosts
 // TestShortBesideLong (L7): a short write does not wait for all long ones that came before it. These take 750 ms.
 func TestShortBesideLong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, owner, hosts := flooded(t, bytesPerSecond(16<<20))
+		b, owner, hosts := flooded(t, bytesPerSecond(16<<20), false)
 		defer b.stopAll()
 		began := time.Now()
 		if owner.write(t, 0, pattern(1, blockSize)); time.Since(began) > 100*time.Millisecond {
@@ -127,20 +134,24 @@ func TestShortBesideLongReads(t *testing.T) {
 	})
 }
 
-// TestPostponedWithoutReplica (L7): the link stands still. Postponed writes go on when the replica is struck, and not
-// only when the link is closed.
+// TestPostponedWithoutReplica (L7): the link stands still. Postponed writes go on when the replica is struck, or its
+// resync is given up, and not only when the link is closed.
 func TestPostponedWithoutReplica(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		rate := bytesPerSecond(16 << 20)
-		b, _, hosts := flooded(t, rate)
-		defer b.stopAll()
-		began := time.Now()
-		rate.Store(1 << 10)
-		if hosts.Wait(); time.Since(began) > 3*time.Second {
-			t.Errorf("the writes took %s", time.Since(began))
-		}
-		rate.Store(16 << 20)
-	})
+	for name, filled := range map[string]bool{"in sync": false, "being filled": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				rate := bytesPerSecond(16 << 20)
+				b, _, hosts := flooded(t, rate, filled)
+				defer b.stopAll()
+				began := time.Now()
+				rate.Store(1 << 10)
+				if hosts.Wait(); time.Since(began) > 2500*time.Millisecond {
+					t.Errorf("the writes took %s", time.Since(began))
+				}
+				rate.Store(16 << 20)
+			})
+		})
+	}
 }
 
 func bytesPerSecond(n int64) *atomic.Int64 {

@@ -130,11 +130,17 @@ func (v *Volume) acknowledged(peer NodeID, epoch vol.Epoch, seq vol.Seq) {
 	v.node.finish(list)
 }
 
+// retire is for callers outside a batch. So it has the writes committed that get their turn.
 func (v *Volume) retire() {
 	v.mu.Lock()
+	next := v.next
 	list := v.retireLocked(nil)
+	began := next != v.next
 	v.mu.Unlock()
-	v.node.finish(list)
+	if v.node.finish(list); began {
+		v.node.nudgePeers()
+		v.node.pool.Wake()
+	}
 }
 
 // retireLocked retires the operations that are durable here and at every replica that counts (W4): it
@@ -180,6 +186,7 @@ func (v *Volume) retireLocked(list []*work) []*work {
 		}
 		list = append(list, w)
 	}
+	v.admit()
 	return v.dropRefused(list)
 }
 
@@ -265,7 +272,7 @@ func (v *Volume) gap(p *peer, l *link.Link, expected vol.Seq) {
 		// acknowledgements count for that (W3).
 		v.owner.resend(f, l, expected)
 	})
-	l.Send()
+	l.SendSoon() // this goroutine reads the replica's answers, and must not wait for it
 }
 
 // demote drops everything in flight. The next owner decides the outcome, and a reset of their sessions

@@ -19,9 +19,10 @@ type ownerState struct {
 	loose     vol.Seq  // newest relaxed operation
 	firm      vol.OpID // newest operation that is durable, with all before it, on every replica that counts
 	noted     vol.OpID // value of firm at the last call of keeps, for the record
-	flight    queue    // sequenced and not yet committed, in order
-	retiredAt Instant  // time of the newest retirement, or of the newest tick with nothing in flight
-	refused   []*work  // collected while mu is held: their ranges are locked and they must not be sequenced
+	flight    flight
+	awaits    *link.Link // a goroutine waits there for the turn of the postponed writes; nil: none does
+	retiredAt Instant    // time of the newest retirement, or of the newest tick with nothing in flight
+	refused   []*work    // collected while mu is held: their ranges are locked and they must not be sequenced
 	followers []*follower
 	loans     loans
 

@@ -21,36 +21,47 @@ func (v *Volume) enqueue(w *work, elsewhere func()) {
 		elsewhere()
 		return
 	}
-	var refused []*work
-	if l := v.owner.backlogged(len(w.buf)); l != nil {
-		v.postpone(w, l)
+	if w.long() > 0 && (v.locks.postponed > 0 || v.owner.flooded() || v.owner.backlogged(v.next) != nil) {
+		v.locks.postpone(&w.hold)
+		v.admit()
 	} else if v.locks.acquire(&w.hold) {
 		v.start(w)
-		refused = v.dropRefused(nil)
 	}
+	refused := v.dropRefused(nil)
 	v.mu.Unlock()
 	n.finish(refused)
 }
 
-// postpone has a long write wait for its turn on a full link (L7). It stands in line for its range meanwhile, so all
-// that holds for such writes holds for it. Called with mu.
-func (v *Volume) postpone(w *work, l *link.Link) {
-	v.locks.postpone(&w.hold)
-	v.node.spawn(func() { // BOUNDED: by the works of the node
-		l.AfterBacklog(func() { v.admit(1) })
-		v.node.Kick()
-	})
-}
-
-// admit lets up to n postponed writes go on.
-func (v *Volume) admit(n int) {
-	v.mu.Lock()
-	for range min(n, v.locks.postponed) {
+// admit lets postponed writes go on as far as there is room (L7). Retiring writes make room, or else a goroutine waits
+// for the link. The caller has mu, and calls dropRefused.
+func (v *Volume) admit() {
+	o := &v.owner
+	for v.locks.postponed > 0 && !o.flooded() {
+		if l := o.backlogged(v.next); l != nil {
+			if o.awaits != l {
+				o.awaits = l
+				v.node.spawn(func() { v.admitAfter(l) })
+			}
+			return
+		}
 		v.locks.admit(v.start)
 	}
-	refused := v.dropRefused(nil)
-	v.mu.Unlock()
+}
+
+// admitAfter lets one postponed write go on when it is this volume's turn on a full link.
+func (v *Volume) admitAfter(l *link.Link) {
+	var refused []*work
+	l.AfterBacklog(func() {
+		v.mu.Lock()
+		defer v.mu.Unlock()
+		if v.owner.awaits = nil; !v.owner.flooded() {
+			v.locks.admit(v.start)
+		}
+		v.admit()
+		refused = v.dropRefused(nil)
+	})
 	v.node.finish(refused)
+	v.node.Kick()
 }
 
 // start sequences w, whose range has just been locked. If the ordered state has changed and forbids w

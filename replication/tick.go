@@ -76,7 +76,7 @@ func (n *Node) paused(gap time.Duration) {
 func (v *Volume) tick(now Instant) {
 	var expired []*Request
 	var unanswered []doubt
-	retry, stuck, postponed := false, false, 0
+	retry, stuck := false, false
 	v.event(func(g *reign.Machine) {
 		for _, f := range v.owner.followers {
 			if f.acked+1 >= v.next || f.owed > 0 { // it may wait for our own disk
@@ -108,19 +108,12 @@ func (v *Volume) tick(now Instant) {
 		}
 		v.owner.sample.write = v.owner.sample.seq == 0
 		v.owner.mirrorsStuck(now, g, v.next, v.log)
-		if v.locks.postponed > 0 && v.owner.backlogged(longBytes) == nil {
-			postponed = v.locks.postponed // they wait for the link to a replica that no longer gets the stream
-		}
 		v.spareOwner(now)
 		v.startResyncs()
 		for _, s := range v.owner.syncing {
 			s.measure(now)
 		}
 	})
-	if postponed > 0 {
-		v.admit(postponed)
-		v.node.pool.Wake()
-	}
 	v.owner.sample.read.Store(true)
 	v.placeAgain(now)
 	v.copy.fallbacks.spare(func() bool {

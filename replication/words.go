@@ -48,7 +48,7 @@ var (
 // Records wraps the socket below a TLS connection between nodes; see link.Records.
 func Records(conn net.Conn) net.Conn { return link.Records(conn) }
 
-// longBytes is the length from which a write, or the answer to a read, waits for its turn on a full link (L7).
+// longBytes is the length from which a write, or the answer to a read, waits for its turn (L7).
 const longBytes = 48 << 10
 
 const (

@@ -1,0 +1,66 @@
+package replication
+
+import (
+	"sync/atomic"
+
+	"github.com/twinsan/twinsan/replication/link"
+	"github.com/twinsan/twinsan/vol"
+)
+
+// flight is the operations of a volume that are sequenced and not yet committed, in order. Each new one waits for all
+// of them, on links and on disks. So the long writes among them are bounded, and the others are postponed (L7).
+type flight struct {
+	queue
+	long   int           // bytes of long writes
+	ofNode *atomic.Int64 // the same of all volumes
+}
+
+// floodBytes of long writes keep a link of 10 Gbit/s busy, with 10 ms for a round trip and a flush. A volume always has
+// floodLeast, so that it does not depend on another one whose replica hangs.
+const (
+	floodBytes = 16 << 20
+	floodLeast = 1 << 20
+)
+
+func (f *flight) push(w *work) {
+	f.queue.push(w)
+	f.count(w.long())
+}
+
+func (f *flight) pop() *work {
+	w := f.queue.pop()
+	f.count(-w.long())
+	return w
+}
+
+func (f *flight) count(bytes int) {
+	if bytes != 0 {
+		f.long += bytes
+		f.ofNode.Add(int64(bytes))
+	}
+}
+
+// long returns the bytes of a long write, and 0 for any other operation.
+func (w *work) long() int {
+	if len(w.buf) < longBytes {
+		return 0
+	}
+	return len(w.buf)
+}
+
+// flooded says whether long writes should wait until others have committed.
+func (o *ownerState) flooded() bool {
+	return o.flight.long >= floodLeast && o.flight.ofNode.Load() >= floodBytes
+}
+
+// backlogged returns a link to a replica on which long writes should wait for their turn, or nil. next is the volume's
+// next number. They do not wait for a replica that has everything: only an unanswered operation shows that it is stuck
+// (M1, Y6).
+func (o *ownerState) backlogged(next vol.Seq) *link.Link {
+	for _, f := range o.followers {
+		if f.link != nil && f.acked+1 < next && f.link.Backlogged() {
+			return f.link
+		}
+	}
+	return nil
+}
