@@ -40,9 +40,10 @@ func (f *flight) count(bytes int) {
 	}
 }
 
-// long returns the bytes of a long write, and 0 for any other operation.
+// long returns the bytes of a long write that can be postponed, and 0 for any other operation: those that lock their
+// range first must not keep the postponed ones waiting for ever.
 func (w *work) long() int {
-	if len(w.buf) < longBytes {
+	if len(w.buf) < longBytes || w.ask == nil {
 		return 0
 	}
 	return len(w.buf)

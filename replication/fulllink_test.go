@@ -2,6 +2,7 @@ package replication
 
 import (
 	"bytes"
+	"context"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -67,15 +68,15 @@ func TestFullLink(t *testing.T) {
 	}
 }
 
-// flooded starts two nodes whose link takes what rate says, and 48 long writes to volume 1, which the caller waits for.
-// The replica is in sync, or being filled.
+// flooded starts two nodes whose link takes what rate says, and 12 MiB of long writes behind the first 256 KiB of
+// volume 1, which the caller waits for. The replica is in sync, or being filled.
 func flooded(t *testing.T, rate *atomic.Int64, filled bool) (b *bench, owner *testNode, hosts *sync.WaitGroup) {
 	const writes, piece = 48, 256 << 10
 	b, hosts = newBench(t), &sync.WaitGroup{}
 	b.inVirtualTime()
 	b.wire = func(_ NodeID, conn net.Conn) net.Conn { return paced{conn, rate} }
 	_, start, _ := b.onDisks(2)
-	owner, other := b.pairBy(start, (writes+1)*piece)
+	owner, other := b.pairBy(start, 32<<20)
 	if filled {
 		b.stop(2, other)
 		owner.write(t, 0, pattern(writes, 8*chunkBytes))
@@ -102,6 +103,29 @@ func TestShortBesideLong(t *testing.T) {
 			t.Errorf("the long ones took %s: the link was idle", time.Since(began))
 		}
 		b.equal()
+	})
+}
+
+// TestLongBesideShort (L7): short writes keep the link full. The long ones have half of it.
+func TestLongBesideShort(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const short = longBytes - blockSize
+		b, owner, hosts := flooded(t, bytesPerSecond(16<<20), false)
+		defer b.stopAll()
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		var others sync.WaitGroup
+		for i := range uint64(64) {
+			others.Go(func() {
+				for seed := i; ctx.Err() == nil; seed += 64 {
+					owner.write(t, 16<<20+i*short, pattern(1000+seed, short))
+				}
+			})
+		}
+		if hosts.Wait(); ctx.Err() != nil {
+			t.Error("the long writes starve")
+		}
+		cancel()
+		others.Wait()
 	})
 }
 

@@ -51,14 +51,16 @@ func (v *Volume) admit() {
 // admitAfter lets one postponed write go on when it is this volume's turn on a full link.
 func (v *Volume) admitAfter(l *link.Link) {
 	var refused []*work
-	l.AfterBacklog(func() {
+	l.AfterBacklog(func() (bytes int) {
 		v.mu.Lock()
 		defer v.mu.Unlock()
+		before := v.owner.flight.long
 		if v.owner.awaits = nil; !v.owner.flooded() {
 			v.locks.admit(v.start)
 		}
 		v.admit()
 		refused = v.dropRefused(nil)
+		return v.owner.flight.long - before
 	})
 	v.node.finish(refused)
 	v.node.Kick()

@@ -160,7 +160,7 @@ func (s *servedRequest) done(r *Request) {
 func (s *servedRequest) postpone(res wire.ForwardResult, data []byte) {
 	l := s.l
 	s.node.spawn(func() {
-		l.AfterBacklog(func() { s.answer(res, data) })
+		l.AfterBacklog(func() int { s.answer(res, data); return len(data) })
 		l.SendSoon()
 	})
 }

@@ -39,21 +39,38 @@ func (x *line) wake() {
 // queue while it has backlogMax bytes. At 1 Gbit/s these take 9 ms.
 const backlogMax = 1 << 20
 
+// backlog is what a link knows of the bytes that wait for it, and of the long frames that wait outside its queue.
+type backlog struct {
+	line               // callers of AfterBacklog
+	taken atomic.Int64 // bytes that the writer has taken from out, and not written yet
+	// Short frames can keep the queue full for ever. So a long one also goes when twice the bytes of the one before it
+	// have been written. Two goroutines change this without a lock: a lost update only shifts one turn.
+	debt atomic.Int64
+}
+
 // Backlogged says whether a long frame should wait for its turn, by AfterBacklog.
-func (l *Link) Backlogged() bool { return l.long.waiting.Load() > 0 || l.backlog() }
+func (l *Link) Backlogged() bool { return l.long.waiting.Load() > 0 || l.full() }
 
-// AfterBacklog calls queue when few bytes wait to be written, or when the link is closed. Callers take turns.
-func (l *Link) AfterBacklog(queue func()) { l.long.pass(l.backlog, l.closed, queue) }
+// AfterBacklog calls queue when few bytes wait to be written, or when the link is closed. Callers take turns, and have
+// half of a link that others keep full. queue returns how many bytes it has queued.
+func (l *Link) AfterBacklog(queue func() int) {
+	b := &l.long
+	b.pass(func() bool { return b.debt.Load() > 0 && l.full() }, l.closed, func() {
+		b.debt.Store(min(b.debt.Load(), 0) + 2*int64(queue()))
+	})
+}
 
-func (l *Link) backlog() bool {
+func (l *Link) full() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.err == nil && l.out.len()+int(l.taken.Load()) >= backlogMax
+	return l.err == nil && l.out.len()+int(l.long.taken.Load()) >= backlogMax
 }
 
 // passed notes that the writer has so many bytes left of the queue that it took.
-func (l *Link) passed(left int) {
-	if l.taken.Store(int64(left)); left < backlogMax && l.long.waiting.Load() > 0 {
-		l.long.wake()
+func (b *backlog) passed(left int) {
+	written := b.taken.Swap(int64(left)) - int64(left)
+	if b.waiting.Load() > 0 {
+		b.debt.Store(max(b.debt.Load()-written, -expressEvery))
+		b.wake()
 	}
 }

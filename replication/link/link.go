@@ -38,9 +38,8 @@ type Link struct {
 	callID  uint64
 
 	express express
-	owed    int          // used by the writer: bytes of out that go before the next bulk frame
-	long    line         // callers of AfterBacklog
-	taken   atomic.Int64 // bytes that the writer has taken from out, and not written yet
+	owed    int // used by the writer: bytes of out that go before the next bulk frame
+	long    backlog
 	pending atomic.Bool  // out is not empty
 	ahead   atomic.Int64 // bytes written since the last read: the peer may not have read them
 	wake    chan struct{}
@@ -211,7 +210,7 @@ func (l *Link) writeOutLocked(yield bool) {
 	l.express.taken()
 	l.pending.Store(len(l.bulk) > 0)
 	l.ahead.Add(int64(q.len()))
-	l.taken.Store(int64(q.len()))
+	l.long.taken.Store(int64(q.len()))
 	l.mu.Unlock()
 	w := l.beginWrite()
 	l.writeQueue(&w, &q, yield)

@@ -64,14 +64,14 @@ func (l *Link) writeQueue(w *writer, q *queue, yield bool) {
 		}
 		n := a.at - at + len(a.data)
 		left -= n
-		l.passed(left)
+		l.long.passed(left)
 		if l.owed, owed = l.owed-n, owed-n; owed <= 0 && yield {
 			owed = l.overtake(w)
 		}
 		at = a.at
 	}
 	w.write(q.frames[at:])
-	l.passed(0)
+	l.long.passed(0)
 }
 
 // overtake writes the express frames that have come since the writer took its queue, and returns their length.
