@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/twinsan/twinsan/lsfs"
+	"github.com/twinsan/twinsan/replication/wire"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -46,6 +47,17 @@ func TestHolesAreNotCompared(t *testing.T) {
 		t.Errorf("%d chunks of the replica have changed (%v)", len(changed), err)
 	}
 	b.equal()
+}
+
+// TestMappedIsRefused: the program before this one asks for the chunks with data. The link stays, so that it can
+// compare them all.
+func TestMappedIsRefused(t *testing.T) {
+	t.Parallel()
+	a, _ := newBench(t).pair(chunkBytes)
+	rep, err := a.linkTo(2).Call(wire.Header{Volume: 1}, wire.Mapped, nil, nil, t.Context().Done())
+	if err == nil || !rep.Answered {
+		t.Errorf("answered: %t, %v", rep.Answered, err)
+	}
 }
 
 // TestMissedUnmap (Y13): the chunks that a replica has missed to unmap are cleared, and their blocks are not named one

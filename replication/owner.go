@@ -130,7 +130,7 @@ func (v *Volume) acknowledged(peer NodeID, epoch vol.Epoch, seq vol.Seq) {
 	v.node.finish(list)
 }
 
-// retire is for callers outside a batch. So it has the writes committed that get their turn.
+// retire is retireLocked for callers outside a batch. It starts the commit of waiting writes that get their number.
 func (v *Volume) retire() {
 	v.mu.Lock()
 	next := v.next

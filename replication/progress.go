@@ -9,10 +9,10 @@ import (
 type progress struct {
 	total, done atomic.Int64 // bytes of chunks to compare, and of missed blocks to send
 	sent        atomic.Int64 // bytes of stored blocks
-	sum         *progress    // counts total and done too; nil: none does
-	presumed    int64        // what the sum counts until the total is known
+	sum         *progress    // of all resyncs of the node, which counts total and done too; nil: none does
+	presumed    int64        // used by the resync's goroutine: what sum counts until the total is known
 
-	// The lock of its holder guards the rest.
+	// Volume.mu guards the rest, and resyncQueue.mu that of the sum.
 	first Instant // when the first part was done; 0: not yet
 	seen  int64   // done at the instant at
 	at    Instant

@@ -49,7 +49,7 @@ func (w *writer) end() error {
 }
 
 // writeQueue passes all bytes of q to w, in order. With yield, later express frames overtake them, and so do bulk
-// frames. Neither kind gets more bytes than q.
+// frames. After each turn of theirs, q gets as many bytes.
 func (l *Link) writeQueue(w *writer, q *queue, yield bool) {
 	w.write(q.express)
 	at, owed, left := 0, len(q.express), q.len()-len(q.express)
