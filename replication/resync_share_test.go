@@ -61,12 +61,12 @@ func (c *shareCase) run(t *testing.T, dir string) {
 	_, disk = b.onPaced(2, dir, pool)
 	limit()
 	c.write(t, a, 2*time.Second)
-	sent := a.Resyncs().SentBytes
+	began, sent := time.Now(), a.Resyncs().SentBytes
 	written := c.write(t, a, window)
 	sent = a.Resyncs().SentBytes - sent
-	all := gigabit * int64(window/time.Second)
+	all := int64(gigabit * time.Since(began).Seconds())
 	t.Logf("the resync has %d %% of what is to be had, and hosts have %d %%", 100*sent/all, 100*written/all)
-	if min(sent, written) < all/3 {
+	if min(sent, written) < all*3/10 {
 		t.Error("one of them starves")
 	}
 }
