@@ -66,7 +66,7 @@ func (c *shareCase) run(t *testing.T, dir string) {
 	sent = a.Resyncs().SentBytes - sent
 	all := int64(gigabit * time.Since(began).Seconds())
 	t.Logf("the resync has %d %% of what is to be had, and hosts have %d %%", 100*sent/all, 100*written/all)
-	if min(sent, written) < all*3/10 {
+	if sent < all/5 || written < all/3 { // four chunks may share the disk with 12 MiB of the stream
 		t.Error("one of them starves")
 	}
 }
