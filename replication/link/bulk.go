@@ -15,6 +15,7 @@ import "github.com/twinsan/twinsan/replication/wire"
 type bulk struct {
 	id         uint64
 	head, data []byte
+	written    chan struct{} // closed when the writer reads them no more
 }
 
 const (
@@ -29,6 +30,7 @@ const (
 // must never reuse them, because the link may still be writing them.
 func (l *Link) CallBulk(h wire.Header, method wire.Method, head, data []byte, cancel <-chan struct{}) (Reply, error) {
 	c := Pending{answer: make(chan Reply, 1)}
+	var written chan struct{}
 	out := l.Begin()
 	switch {
 	case l.err != nil:
@@ -36,10 +38,20 @@ func (l *Link) CallBulk(h wire.Header, method wire.Method, head, data []byte, ca
 	case len(data) < bulkMin && !l.writing && l.out.len() <= inlineUnsent:
 		out = wire.AppendFrame(out, l.enlist(&c, h, method), head[wire.HeaderLen:], data)
 	default:
-		h = l.enlist(&c, h, method)
-		l.bulk = append(l.bulk, bulk{c.id, wire.EndBefore(head, 0, h, len(head)-wire.HeaderLen, len(data)), data})
+		head = wire.EndBefore(head, 0, l.enlist(&c, h, method), len(head)-wire.HeaderLen, len(data))
+		written = make(chan struct{})
+		l.bulk = append(l.bulk, bulk{c.id, head, data, written})
 	}
 	l.Queue(out)
 	l.Send()
-	return l.Wait(c, cancel)
+	r, err := l.Wait(c, cancel)
+	if r.Answered && written != nil { // the answer may come before the write has returned
+		select {
+		case <-written:
+		case <-l.closed:
+		case <-cancel:
+			return Reply{}, ErrCancelled
+		}
+	}
+	return r, err
 }

@@ -102,6 +102,7 @@ func (l *Link) passBulk(w *writer) {
 		l.owed += len(b.head) + len(b.data)
 		w.write(b.head)
 		w.write(b.data)
+		close(b.written)
 	}
 }
 
@@ -111,7 +112,9 @@ func (l *Link) takeBulk() (b bulk, ok bool) {
 	defer l.mu.Unlock()
 	for !ok && len(l.bulk) > 0 {
 		b = l.bulk[0]
-		l.bulk, ok = slices.Delete(l.bulk, 0, 1), l.calls[b.id] != nil
+		if l.bulk, ok = slices.Delete(l.bulk, 0, 1), l.calls[b.id] != nil; !ok {
+			close(b.written)
+		}
 	}
 	l.pending.Store(l.out.len() > 0 || len(l.bulk) > 0)
 	return b, ok
