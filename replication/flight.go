@@ -40,8 +40,8 @@ func (f *flight) count(bytes int) {
 	}
 }
 
-// long returns the bytes of a long write that can be postponed, and 0 for any other operation: those that lock their
-// range first must not keep the postponed ones waiting for ever.
+// long returns the bytes of a long write that can be postponed, and 0 for any other operation. A write that locks its
+// range first cannot be postponed. If it counted, such writes could keep the postponed ones waiting for ever.
 func (w *work) long() int {
 	if len(w.buf) < longBytes || w.ask == nil {
 		return 0

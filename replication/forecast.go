@@ -7,8 +7,7 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// forecast says how long all resyncs of a node take, those that wait for their turn included (Y6). resyncQueue.mu
-// guards it.
+// forecast says how long the running and the waiting resyncs of a node take together (Y6). resyncQueue.mu guards it.
 type forecast struct {
 	running    progress      // the sum of the resyncs that run
 	left       time.Duration // 0: not known

@@ -101,7 +101,7 @@ func (s *statusPage) text(p *printer) {
 	}
 }
 
-// resyncLines prints a line for each resync that runs, and one for those that wait.
+// resyncLines prints a line for each running resync, and one line for all waiting resyncs.
 func resyncLines(p *printer, volumes []volumeView) {
 	waiting, longest := 0, 0.0
 	for _, v := range volumes {

@@ -7,9 +7,9 @@ import "github.com/twinsan/twinsan/replication/wire"
 // store into a buffer of its own, and the link writes them from there. The replica reads them from the
 // link into a Body, and its store writes them from there.
 
-// bulk is a frame of a resync. Bulk frames do not stand in line behind the frames of out, of which hosts can queue
-// very many. The two kinds take turns, and each gets half of a full link. So a bulk frame may overtake earlier
-// frames, and later ones may overtake it. Its sender makes sure that neither matters (Y4, Y11, Y13).
+// bulk is a frame of a resync. Hosts can fill out with many frames, so bulk frames do not wait behind them. The two
+// kinds take turns, and each gets half of a full link. So a bulk frame may overtake earlier frames, and later ones may
+// overtake it. Its sender makes sure that neither matters (Y4, Y11, Y13).
 //
 // BOUNDED: each one belongs to a call that a goroutine waits for.
 type bulk struct {

@@ -78,7 +78,7 @@ const (
 	// Mapped is called by programs that know feature level 13 at most. It is refused, and they compare the holes.
 	Mapped Method = 26
 	// Clear makes holes of whole chunks (Y13). Meta: their new version, u64. Data: the chunks, as in the reply to
-	// Changed. Reply: the same list of those that were cleared. Only in clusters of feature level 14 and up.
+	// Changed. Reply: the cleared chunks, in the same form. Only in clusters of feature level 14 and up.
 	Clear Method = 27
 )
 
