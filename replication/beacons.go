@@ -29,16 +29,6 @@ func (n *Node) sendQueued() {
 	}
 }
 
-// nudgePeers is sendQueued for callers that must not block on a slow peer.
-func (n *Node) nudgePeers() {
-	n.askPeers()
-	for _, p := range *n.peers.Load() {
-		if l := p.link.Load(); l != nil {
-			l.SendSoon()
-		}
-	}
-}
-
 // sendAnswers sends the answers of requests that were completed in a batch: to our own
 // initiators and to the nodes that forwarded some.
 func (n *Node) sendAnswers() {

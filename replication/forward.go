@@ -50,7 +50,7 @@ const forwardWaits = 16 << 10
 func (v *Volume) awaitTurn(r *Request, l *link.Link) {
 	v.node.spawn(func() {
 		l.WithRoom(func() { v.redirectAfter(r, l) })
-		l.SendSoon()
+		l.Send()
 		v.node.sendAnswers()
 	})
 }

@@ -138,7 +138,7 @@ func (v *Volume) retire() {
 	began := next != v.next
 	v.mu.Unlock()
 	if v.node.finish(list); began {
-		v.node.nudgePeers()
+		v.node.sendQueued()
 		v.node.pool.Wake()
 	}
 }
@@ -272,7 +272,7 @@ func (v *Volume) gap(p *peer, l *link.Link, expected vol.Seq) {
 		// acknowledgements count for that (W3).
 		v.owner.resend(f, l, expected)
 	})
-	l.SendSoon() // this goroutine reads the replica's answers, and must not wait for it
+	l.Send()
 }
 
 // demote drops everything in flight. The next owner decides the outcome, and a reset of their sessions

@@ -189,15 +189,11 @@ func (n *Node) afterBatch() {
 }
 
 // afterAnswers is afterBatch for the links on which another node's answers come. While nobody reads
-// these answers, that node counts as silent (M1). So afterAnswers waits neither for our own disk nor
-// for a third node, which may stand still.
+// these answers, that node counts as silent (M1). So afterAnswers does not wait for our own disk.
 func (n *Node) afterAnswers() {
-	n.nudgePeers()
+	n.sendQueued()
 	n.pool.Wake()
-	for _, l := range *n.inbound.Load() {
-		l.SendSoon()
-	}
-	n.cfg.Flush()
+	n.sendAnswers()
 }
 
 func (p *dialer) up(l *link.Link, g *wire.Greeting) {

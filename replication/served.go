@@ -161,7 +161,7 @@ func (s *servedRequest) postpone(res wire.ForwardResult, data []byte) {
 	l := s.l
 	s.node.spawn(func() {
 		l.AfterBacklog(func() int { s.answer(res, data); return len(data) })
-		l.SendSoon()
+		l.Send()
 	})
 }
 

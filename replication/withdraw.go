@@ -44,7 +44,7 @@ func (n *Node) withdraw(reason string) {
 		v.withdraw()
 	}
 	for _, l := range *n.inbound.Load() {
-		l.SendSoon()
+		l.Send()
 	}
 	n.cfg.DropSessions(0, reason) // before shut, so that initiators repeat their commands on another path
 	for _, v := range volumes {

@@ -33,6 +33,7 @@ type Link struct {
 	spare   queue  // the other one of the pair
 	bulk    []bulk // frames of resyncs, which are not in out
 	writing bool
+	refused bool // records wait below TLS, because the socket had no room for them
 	err     error
 	calls   map[uint64]chan Reply
 	callID  uint64
@@ -40,8 +41,7 @@ type Link struct {
 	express express
 	owed    int // used by the writer: bytes of out that go before the next bulk frame
 	long    backlog
-	pending atomic.Bool  // out is not empty
-	ahead   atomic.Int64 // bytes written since the last read: the peer may not have read them
+	pending atomic.Bool // out is not empty
 	wake    chan struct{}
 	over    atomic.Bool // the link is closed
 	closed  chan struct{}
@@ -55,7 +55,6 @@ type Link struct {
 const (
 	maxUnsent    = 512 << 20
 	inlineUnsent = 128 << 10 // longest write on a caller's goroutine
-	inlineAhead  = 256 << 10 // most unread bytes for such a write: more might block if the peer stands still
 )
 
 // Reasons why a link was closed or a call failed.
@@ -137,7 +136,8 @@ func (l *Link) Append(h wire.Header, meta, data []byte) {
 }
 
 // Send writes the queued frames: on the calling goroutine if they are short and no write is under way,
-// else on the link's own goroutine.
+// else on the link's own goroutine. It never waits for the peer (M1): that goroutine also writes what the socket does
+// not take at once.
 func (l *Link) Send() {
 	if !l.pending.Load() {
 		return
@@ -147,23 +147,20 @@ func (l *Link) Send() {
 		l.mu.Unlock()
 		return
 	}
-	if l.out.len() <= inlineUnsent && l.out.len()+int(l.ahead.Load()) <= inlineAhead && len(l.bulk) == 0 {
+	if l.out.len() <= inlineUnsent && !l.refused && len(l.bulk) == 0 {
 		l.writing = true
 		l.writeOutLocked(false) // only once: the link's goroutine writes frames that come meanwhile
 		l.writing = false
 	}
-	left := l.err == nil && (l.out.len() > 0 || len(l.bulk) > 0)
+	left := l.unwrittenLocked()
 	l.mu.Unlock()
 	if left {
 		l.wakeWriter()
 	}
 }
 
-// SendSoon is Send for callers that must not wait for the peer: the link's own goroutine writes.
-func (l *Link) SendSoon() {
-	if l.pending.Load() {
-		l.wakeWriter()
-	}
+func (l *Link) unwrittenLocked() bool {
+	return l.err == nil && (l.refused || l.out.len() > 0 || len(l.bulk) > 0)
 }
 
 func (l *Link) wakeWriter() {
@@ -193,8 +190,8 @@ func (l *Link) Write() {
 // with the frames in out, so that neither kind waits for more than one write of the other.
 func (l *Link) writeLocked() {
 	l.writing = true
-	for l.err == nil && (l.out.len() > 0 || len(l.bulk) > 0) {
-		if l.out.len() > 0 {
+	for l.unwrittenLocked() {
+		if l.refused || l.out.len() > 0 {
 			l.writeOutLocked(true)
 		}
 		if l.err == nil && len(l.bulk) > 0 {
@@ -204,19 +201,24 @@ func (l *Link) writeLocked() {
 	l.writing = false
 }
 
-func (l *Link) writeOutLocked(yield bool) {
+// writeOutLocked writes out, and unlocks the mutex meanwhile. own: this is the link's own goroutine, which may wait.
+func (l *Link) writeOutLocked(own bool) {
 	q := l.out
 	l.out, l.spare = l.spare, queue{}
 	l.express.taken()
 	l.pending.Store(len(l.bulk) > 0)
-	l.ahead.Add(int64(q.len()))
 	l.long.taken.Store(int64(q.len()))
 	l.mu.Unlock()
-	w := l.beginWrite()
-	l.writeQueue(&w, &q, yield)
-	err := w.end()
+	var w writer
+	if own {
+		w = l.beginWrite()
+	} else {
+		w = l.beginOffer()
+	}
+	l.writeQueue(&w, &q, own)
+	left, err := w.end()
 	l.mu.Lock()
-	l.spare = q.emptied()
+	l.spare, l.refused = q.emptied(), left
 	if err != nil {
 		l.failLocked(err)
 	}
@@ -227,7 +229,7 @@ func (l *Link) writeBulkLocked() {
 	l.mu.Unlock()
 	w := l.beginWrite()
 	l.passBulk(&w)
-	err := w.end()
+	_, err := w.end()
 	l.mu.Lock()
 	if err != nil {
 		l.failLocked(err)

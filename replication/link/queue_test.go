@@ -22,7 +22,7 @@ func TestAttachments(t *testing.T) {
 	defer group.Wait()
 	defer l.Fail(net.ErrClosed)
 	defer close(g.permits)
-	l.SendSoon()
+	l.Send()
 	var sent []byte
 	upTo := func(n int) {
 		for len(sent) < n {

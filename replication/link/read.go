@@ -66,7 +66,6 @@ func (l *Link) Read(handle func(h wire.Header, meta, data []byte) error, batch f
 			if l.late != 0 && came > asked.After(l.late) {
 				return ErrLate
 			}
-			l.ahead.Store(0)
 			l.busy.Store(int64(came))
 		}
 		if m == 0 {

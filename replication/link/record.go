@@ -7,7 +7,7 @@ import (
 )
 
 // Records wraps a socket for use below the TLS connection of a link between nodes; see recordConn.
-func Records(conn net.Conn) net.Conn { return &recordConn{Conn: conn} }
+func Records(conn net.Conn) net.Conn { return &recordConn{Conn: conn, socket: newSocket(conn)} }
 
 // recordConn is the socket from which TLS reads on a connection between nodes. It reads all available
 // data from the socket in one call, but gives TLS no more than the rest of one record. So it always
@@ -16,9 +16,10 @@ func Records(conn net.Conn) net.Conn { return &recordConn{Conn: conn} }
 // small batches: on a mirror with 32 writes under way, each commit of the replica had 4 of them.
 //
 // TLS also writes each record by a call of its own. Between Gather and Release the records are
-// collected, so that 16 operations of 4 KiB take one call and wake the peer once.
+// collected, so that 16 operations of 4 KiB take one call and wake the peer once. Between Offer and Release
+// they are collected too, and those for which the socket has no room stay until the next Release.
 //
-// One goroutine calls Read and More, and one calls Gather and Release. TLS calls Write on both: while it reads, it
+// One goroutine calls Read and More, and one at a time writes. TLS calls Write on both: while it reads, it
 // answers a damaged record with an alert, and a key update with one of its own.
 type recordConn struct {
 	net.Conn
@@ -28,7 +29,9 @@ type recordConn struct {
 	reads    uint64 // from the socket
 
 	mu      sync.Mutex // held while records are written, so that they leave in the order of their calls
+	socket  *socket    // nil: every write may wait
 	gathers bool
+	hurries bool   // writes do not wait
 	out     []byte // records that wait for Release
 }
 
@@ -50,27 +53,32 @@ func (r *recordConn) Gather() {
 	r.gathers = true
 }
 
-// Release writes the collected records. After an error the connection is of no use.
-func (r *recordConn) Release() error {
+// Offer is Gather for a caller that must not wait for the peer. It needs a socket. The caller bounds what it writes.
+func (r *recordConn) Offer() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.gathers = false
-	return r.writeOutLocked()
+	r.gathers, r.hurries = true, true
+}
+
+// Release writes the collected records, and says whether some are left. After an error the connection is of no use.
+func (r *recordConn) Release() (left bool, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	err = r.writeOutLocked()
+	r.gathers, r.hurries = false, false
+	return len(r.out) > 0, err
 }
 
 // Write implements net.Conn.
 func (r *recordConn) Write(p []byte) (int, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.gathers {
-		return r.Conn.Write(p)
-	}
-	if len(r.out)+len(p) > gatherMax {
+	if !r.gathers || len(r.out)+len(p) > gatherMax {
 		if err := r.writeOutLocked(); err != nil {
 			return 0, err
 		}
 	}
-	if len(p) > gatherMax {
+	if !r.gathers || len(p) > gatherMax && !r.hurries {
 		return r.Conn.Write(p)
 	}
 	r.out = append(r.out, p...)
@@ -80,6 +88,11 @@ func (r *recordConn) Write(p []byte) (int, error) {
 func (r *recordConn) writeOutLocked() error {
 	if len(r.out) == 0 {
 		return nil
+	}
+	if r.hurries {
+		n, err := r.socket.tryWrite(r.out)
+		r.out = r.out[:copy(r.out, r.out[n:])]
+		return err
 	}
 	_, err := r.Conn.Write(r.out)
 	r.out = r.out[:0]

@@ -110,7 +110,7 @@ func TestRecordConnGathers(t *testing.T) {
 				text = append(text, p...)
 				sent += len(p)
 			}
-			if err := c.Release(); err != nil {
+			if _, err := c.Release(); err != nil {
 				t.Fatal(err)
 			}
 			if n, most := len(out.writes)-before, 1+sent/(gatherMax-16<<10); n > most {
@@ -123,7 +123,10 @@ func TestRecordConnGathers(t *testing.T) {
 		}
 		out.err = io.ErrClosedPipe
 		c.Gather()
-		if _, err := c.Write(text[:1]); err != nil || c.Release() != io.ErrClosedPipe {
+		if _, err := c.Write(text[:1]); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := c.Release(); err != io.ErrClosedPipe {
 			t.Fatal("the error of a write is lost")
 		}
 	}
@@ -149,7 +152,7 @@ func TestRecordConnWritesOnBothGoroutines(t *testing.T) {
 		c.Gather()
 		write("data.")
 		write("data.")
-		if err := c.Release(); err != nil {
+		if _, err := c.Release(); err != nil {
 			t.Error(err)
 		}
 	}

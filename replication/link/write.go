@@ -24,15 +24,31 @@ func (l *Link) beginWrite() writer {
 	if l.records != nil {
 		l.records.Gather()
 	}
-	return writer{conn: l.conn, records: l.records}
+	w := writer{conn: l.conn, records: l.records}
+	w.renew()
+	return w
+}
+
+// beginOffer is beginWrite for at most inlineUnsent bytes, by a caller that must not wait for the peer.
+func (l *Link) beginOffer() writer {
+	if l.records == nil || l.records.socket == nil {
+		return l.beginWrite()
+	}
+	l.records.Offer()
+	return writer{conn: l.conn, records: l.records, left: writePiece}
+}
+
+// renew begins a piece.
+func (w *writer) renew() {
+	w.conn.SetWriteDeadline(time.Now().Add(writeTimeout))
+	w.left = writePiece
 }
 
 // write does not use p after it has returned.
 func (w *writer) write(p []byte) {
 	for len(p) > 0 && w.err == nil {
 		if w.left == 0 {
-			w.conn.SetWriteDeadline(time.Now().Add(writeTimeout))
-			w.left = writePiece
+			w.renew()
 		}
 		n := min(len(p), w.left)
 		_, w.err = w.conn.Write(p[:n])
@@ -40,12 +56,12 @@ func (w *writer) write(p []byte) {
 	}
 }
 
-// end sends the records that still wait, and returns the first error.
-func (w *writer) end() error {
+// end sends the records that still wait, and returns the first error. After beginOffer some may be left.
+func (w *writer) end() (left bool, err error) {
 	if w.err == nil && w.records != nil {
 		return w.records.Release()
 	}
-	return w.err
+	return false, w.err
 }
 
 // writeQueue passes all bytes of q to w, in order. With yield, later express frames overtake them, and so do bulk
@@ -85,7 +101,6 @@ func (l *Link) overtake(w *writer) int {
 	l.out.express, l.express.spare = l.express.spare, nil
 	l.express.taken()
 	l.mu.Unlock()
-	l.ahead.Add(int64(len(frames)))
 	w.write(frames)
 	l.express.spare = frames[:0]
 	return len(frames)
@@ -98,7 +113,6 @@ func (l *Link) passBulk(w *writer) {
 		if !ok {
 			return
 		}
-		l.ahead.Add(int64(len(b.head) + len(b.data)))
 		l.owed += len(b.head) + len(b.data)
 		w.write(b.head)
 		w.write(b.data)

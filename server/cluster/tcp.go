@@ -14,6 +14,10 @@ import (
 // userTimeout is how long the kernel keeps unacknowledged data before it declares a connection dead.
 const userTimeout = 10 * time.Second
 
+// unsentMax bounds the bytes that wait in a socket, where nothing can overtake them. The kernel would take 4 MiB, which
+// are 35 ms at 1 Gbit/s.
+const unsentMax = 512 << 10
+
 var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second, Count: 3}
 
 // dialTLS connects and shakes hands until ctx ends; the deadline of ctx stays on
@@ -40,7 +44,7 @@ func dialTLS(ctx context.Context, addr string, cfg *tls.Config) (*tls.Conn, erro
 }
 
 // tuneTCP makes a connection to a dead peer fail in seconds instead of many minutes. Leases and raft detect the failure
-// by themselves; this only frees resources.
+// by themselves; this only frees resources. It also keeps the socket's queue short.
 func tuneTCP(conn net.Conn) {
 	tcp, ok := conn.(*net.TCPConn)
 	if !ok {
@@ -51,6 +55,7 @@ func tuneTCP(conn net.Conn) {
 	if raw, err := tcp.SyscallConn(); err == nil {
 		_ = raw.Control(func(fd uintptr) {
 			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(userTimeout.Milliseconds()))
+			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, unsentMax)
 		})
 	}
 }

@@ -21,7 +21,7 @@ type bareLink struct {
 type records interface {
 	net.Conn
 	Gather()
-	Release() error
+	Release() (left bool, err error)
 	More() bool
 }
 
@@ -63,7 +63,8 @@ func (l *bareLink) send(p []byte) error {
 	if _, err := l.Write(p); err != nil {
 		return err
 	}
-	return l.records.Release()
+	_, err := l.records.Release()
+	return err
 }
 
 // receive calls use with messages of size bytes, one or more at a time, and calls batch before it waits for further
