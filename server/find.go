@@ -85,6 +85,26 @@ func (f finder) described(ctx context.Context, id vol.ID) (*status.Volume, error
 	return nil, fmt.Errorf("volume %d: %w", id, ErrNotFound)
 }
 
+// startMax is how long the answer to a change waits for the volume's new owner.
+const startMax = 5 * time.Second
+
+// served is described for a change that gives a volume a new owner. It waits until that node serves the volume, so that
+// the next command of a script finds it ready. If that takes long, the answer says that the volume is starting.
+func (f finder) served(ctx context.Context, id vol.ID) (*status.Volume, error) {
+	end := time.Now().Add(startMax)
+	for pause := 5 * time.Millisecond; ; pause *= 2 {
+		v, err := f.described(ctx, id)
+		if err != nil || v.State != status.VolumeStarting || time.Now().Add(pause).After(end) {
+			return v, err
+		}
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+			return v, nil
+		}
+	}
+}
+
 // member finds a node in a fresh status of the cluster.
 func (f finder) member(ctx context.Context, name string) (*status.Member, error) {
 	s, err := f.Status(ctx)

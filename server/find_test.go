@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/twinsan/twinsan/replication"
@@ -70,4 +71,62 @@ func (p *picture) FastestClock(context.Context) (time.Time, string) { return tim
 
 func (p *picture) SlowestClock(context.Context) (time.Time, string, error) {
 	return time.Now(), "a", nil
+}
+
+// lateOwner reports a volume that is served from a given time on.
+type lateOwner struct {
+	observed
+	from time.Time
+}
+
+func (o lateOwner) Status(context.Context) (*status.Status, error) {
+	v := status.Volume{ID: 1, State: status.VolumeOnline}
+	if time.Now().Before(o.from) {
+		v.State = status.VolumeStarting
+	}
+	return &status.Status{Volumes: []status.Volume{v}}, nil
+}
+
+// The answer to a change waits for the volume's new owner, but the change does not fail for one that is late.
+func TestServed(t *testing.T) {
+	for _, c := range []struct {
+		starts, timeout, waitsMax time.Duration
+		want                      status.VolumeState
+	}{
+		{0, time.Minute, 0, status.VolumeOnline},
+		{time.Second, time.Minute, 2 * time.Second, status.VolumeOnline},
+		{time.Hour, time.Minute, startMax, status.VolumeStarting},
+		{time.Hour, time.Second, time.Second, status.VolumeStarting},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), c.timeout)
+			defer cancel()
+			began := time.Now()
+			v, err := finder{observed: lateOwner{from: began.Add(c.starts)}}.served(ctx, 1)
+			if err != nil || v.State != c.want || time.Since(began) > c.waitsMax {
+				t.Errorf("%+v: after %v: %+v, %v", c, time.Since(began), v, err)
+			}
+		})
+	}
+}
+
+// A volume is served when the command that makes or moves it returns.
+func TestServedAtOnce(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	a, _ := l.pair()
+	v, err := a.Volumes.CreateVolume(t.Context(), VolumeSpec{Name: "vm", Size: 64 << 20, AnyHost: true})
+	if err != nil || v.State == status.VolumeStarting {
+		t.Fatalf("new: %+v, %v", v, err)
+	}
+	for _, to := range []string{"a", "b", "a", "b", "a"} {
+		l.awaitVolume(a, "vm", status.VolumeOnline, "a", "b")
+		l.await("move", func() (err error) {
+			v, err = a.Volumes.MoveVolume(t.Context(), "vm", to, false)
+			return err
+		})
+		if v.State == status.VolumeStarting {
+			t.Errorf("moved to %s: %+v", to, v)
+		}
+	}
 }

@@ -88,7 +88,7 @@ func (rs *Replicas) Promote(ctx context.Context, spec PromoteSpec) (*Promotion, 
 		"."); err != nil {
 		return nil, err
 	}
-	if p.Volume, err = rs.find.described(ctx, v.ID); err != nil {
+	if p.Volume, err = rs.find.served(ctx, v.ID); err != nil {
 		return nil, err
 	}
 	return p, nil

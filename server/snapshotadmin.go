@@ -250,7 +250,7 @@ func (sn *Snapshots) CloneSnapshot(ctx context.Context, spec CloneSpec) (*status
 	if err != nil {
 		return nil, err
 	}
-	return sn.find.described(ctx, c.ID)
+	return sn.find.served(ctx, c.ID)
 }
 
 // RollBackVolume gives a volume the content of one of its snapshots. It is refused while hosts that see the volume are

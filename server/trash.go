@@ -79,7 +79,7 @@ func (vs *Volumes) RestoreVolume(ctx context.Context, name, as string) (*status.
 		return nil, fmt.Errorf("volume %s is restored, but has a single copy: %w\n  when another node can take one: "+
 			"twinsan volume replica add %s NODE", as, err, as)
 	}
-	return vs.find.described(ctx, t.Volume.ID)
+	return vs.find.served(ctx, t.Volume.ID)
 }
 
 // mirror gives a restored volume a second copy if it has one: while it was deleted, the node with the other copy may

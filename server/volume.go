@@ -71,7 +71,7 @@ func (vs *Volumes) CreateVolume(ctx context.Context, spec VolumeSpec) (*status.V
 	if err != nil {
 		return nil, err
 	}
-	return vs.find.described(ctx, v.ID)
+	return vs.find.served(ctx, v.ID)
 }
 
 // Deletion says which volume to delete, and how.
@@ -192,10 +192,11 @@ func (vs *Volumes) MoveVolume(ctx context.Context, name, to string, ownerOnly bo
 	if err := vs.mover.move(ctx, state, v, target, ownerOnly); err != nil {
 		return nil, err
 	}
-	if !ownerOnly {
-		if err := vs.mover.prefer(ctx, v.ID, target.ID); err != nil {
-			return nil, err
-		}
+	if ownerOnly {
+		return vs.find.described(ctx, v.ID)
 	}
-	return vs.find.described(ctx, v.ID)
+	if err := vs.mover.prefer(ctx, v.ID, target.ID); err != nil {
+		return nil, err
+	}
+	return vs.find.served(ctx, v.ID)
 }
