@@ -80,14 +80,11 @@ func (s *resync) estimate(from vol.Seq) (int64, error) {
 	d := difference{chunks: chunks}
 	v.mu.Lock()
 	a := v.missed.away[s.peer]
-	listed := a != nil && v.node.sendMissed.Load() && 0 < from && a.since <= from
+	listed := s.covers(a, from)
 	v.mu.Unlock()
 	if listed {
 		d.narrowByList(&v.mu, &a.changed, c.Blocks())
 	}
-	var holes []uint32
-	if v.node.clearHoles.Load() {
-		holes = d.takeHoles(s.ctx, c)
-	}
+	holes := s.takeHoles(&d, c)
 	return int64(d.blocks()+len(holes)) * blockSize, err
 }

@@ -1,7 +1,6 @@
 package replication
 
 import (
-	"context"
 	"encoding/binary"
 	"slices"
 
@@ -19,14 +18,17 @@ const clearChunks = 256
 // ClearHoles lets resyncs have holes cleared. It is called once all nodes know that call, and its record in the log.
 func (n *Node) ClearHoles() { n.clearHoles.Store(true) }
 
-// takeHoles removes the chunks that are holes in a copy from a difference, and returns them. If the map cannot be read
-// all chunks stay, and comparing these meets the cause.
-func (d *difference) takeHoles(ctx context.Context, c Copy) []uint32 {
+// takeHoles removes the chunks that the replica can clear from a difference, and returns them: the holes in our copy.
+// If the map cannot be read all chunks stay, and comparing these meets the cause.
+func (s *resync) takeHoles(d *difference, c Copy) []uint32 {
+	if !s.v.node.clearHoles.Load() {
+		return nil
+	}
 	listed := make([]uint32, len(d.listed))
 	for i := range d.listed {
 		listed[i] = d.listed[i].chunk
 	}
-	holes, _ := c.EmptyChunks(ctx, union(d.chunks, listed, c.Blocks()))
+	holes, _ := c.EmptyChunks(s.ctx, union(d.chunks, listed, c.Blocks()))
 	if len(holes) > 0 {
 		d.chunks = slices.DeleteFunc(slices.Clone(d.chunks), func(c uint32) bool { return among(holes, c) })
 		d.listed = slices.DeleteFunc(d.listed, func(x chunkBlocks) bool { return among(holes, x.chunk) })

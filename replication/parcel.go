@@ -51,14 +51,18 @@ func (s *resync) absence(r Replica, pos *wire.Position, from vol.Seq, theirs []u
 		v.mu.Lock()
 		a = v.missed.away[s.peer]
 	}
-	if a == nil || a.changed.chunks == nil || !v.node.sendMissed.Load() || a.replica != r.ID || from == 0 ||
-		from < a.since || s.mirrored <= from {
+	if !s.covers(a, from) || a.replica != r.ID || s.mirrored <= from {
 		return nil, theirs
 	}
 	if !a.filled || a.from != from || !pos.Inconsistent {
 		a.filled, a.from, a.own = true, from, theirs
 	}
 	return a, a.own
+}
+
+// covers says whether a list has all operations after from, and may be sent. Called with the volume's mu.
+func (s *resync) covers(a *absence, from vol.Seq) bool {
+	return a != nil && a.changed.chunks != nil && s.v.node.sendMissed.Load() && 0 < from && a.since <= from
 }
 
 // unlisted returns those chunks of which the list does not have all changes.

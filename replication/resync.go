@@ -218,8 +218,8 @@ func (s *resync) whole(r Replica) error {
 func (s *resync) transfer(c Copy, from vol.Seq, d difference) error {
 	v := s.v
 	var holes []uint32
-	if v.node.clearHoles.Load() && from < s.mirrored { // else their new version would leave no trace (Y1)
-		holes = d.takeHoles(s.ctx, c)
+	if from < s.mirrored { // else their new version would leave no trace (Y1)
+		holes = s.takeHoles(&d, c)
 	}
 	missed := int64(d.listedBlocks()) * blockSize
 	s.presume(0)
@@ -297,10 +297,8 @@ func (s *resync) level(c Copy, pos wire.Position, m lsfs.Meta) error {
 	d := difference{chunks: union(ours, theirs, c.Blocks())}
 	s.v.log.Info("replica has all operations of the owner", "peer", s.peer, "from", from.Seq,
 		"ours", m.Durable.Seq, "theirs", pos.Durable.Seq, "chunks", len(d.chunks))
-	if s.v.node.clearHoles.Load() {
-		left := s.clear(d.takeHoles(s.ctx, c), m.Durable.Seq)
-		d.chunks = append(d.chunks, left...)
-	}
+	left := s.clear(s.takeHoles(&d, c), m.Durable.Seq)
+	d.chunks = append(d.chunks, left...)
 	if err := s.copyChunks(c, d.chunks, false); err != nil {
 		return err
 	}
