@@ -18,6 +18,11 @@ const userTimeout = 10 * time.Second
 // are 35 ms at 1 Gbit/s.
 const unsentMax = 512 << 10
 
+// resendAfter is how long a lost packet is missed at least before the kernel sends it again. A host that waits for each
+// write sends nothing that would show the loss sooner, and the kernel's own 200 ms are the time of 400 writes. Linux
+// 6.15 and later take this option, down to two ticks, and then delay their own acknowledgements by less.
+const resendAfter = 20 * time.Millisecond
+
 var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second, Count: 3}
 
 // dialTLS connects and shakes hands until ctx ends; the deadline of ctx stays on
@@ -44,7 +49,8 @@ func dialTLS(ctx context.Context, addr string, cfg *tls.Config) (*tls.Conn, erro
 }
 
 // tuneTCP makes a connection to a dead peer fail in seconds instead of many minutes. Leases and raft detect the failure
-// by themselves; this only frees resources. It also keeps the socket's queue short.
+// by themselves; this only frees resources. It also keeps the socket's queue short, and the wait for a lost
+// packet.
 func tuneTCP(conn net.Conn) {
 	tcp, ok := conn.(*net.TCPConn)
 	if !ok {
@@ -56,6 +62,7 @@ func tuneTCP(conn net.Conn) {
 		_ = raw.Control(func(fd uintptr) {
 			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(userTimeout.Milliseconds()))
 			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, unsentMax)
+			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_RTO_MIN_US, int(resendAfter.Microseconds()))
 		})
 	}
 }
