@@ -11,47 +11,53 @@ import (
 // of them, on links and on disks. So the long writes among them are bounded, and the others are postponed (L7).
 type flight struct {
 	queue
-	long   int           // bytes of long writes
-	ofNode *atomic.Int64 // the same of all volumes
+	long  int // bytes of long writes
+	flood *flood
+}
+
+// flood is the long writes that all volumes of a node have in flight.
+type flood struct {
+	bytes atomic.Int64
+	most  int // see Config.Flood
 }
 
 // floodBytes of long writes keep a link of 10 Gbit/s busy, with 10 ms for a round trip and a flush. A volume always has
-// floodLeast, so that it does not depend on another one whose replica hangs.
+// one part in floodShare, so that it does not depend on another one whose replica hangs.
 const (
 	floodBytes = 16 << 20
-	floodLeast = 1 << 20
+	floodShare = 16
 )
 
 func (f *flight) push(w *work) {
 	f.queue.push(w)
-	f.count(w.long())
+	f.count(f.longBytes(w))
 }
 
 func (f *flight) pop() *work {
 	w := f.queue.pop()
-	f.count(-w.long())
+	f.count(-f.longBytes(w))
 	return w
 }
 
 func (f *flight) count(bytes int) {
 	if bytes != 0 {
 		f.long += bytes
-		f.ofNode.Add(int64(bytes))
+		f.flood.bytes.Add(int64(bytes))
 	}
 }
 
-// long returns the bytes of a long write that can be postponed, and 0 for any other operation. A write that locks its
-// range first cannot be postponed. If it counted, such writes could keep the postponed ones waiting for ever.
-func (w *work) long() int {
-	if len(w.buf) < longBytes || w.ask == nil {
+// longBytes returns the bytes of a long write that can be postponed, and 0 for any other operation. A write that locks
+// its range first cannot be postponed. If it counted, such writes could keep the postponed ones waiting for ever.
+func (f *flight) longBytes(w *work) int {
+	if len(w.buf) < min(longBytes, f.flood.most) || w.ask == nil {
 		return 0
 	}
 	return len(w.buf)
 }
 
 // flooded says whether long writes should wait until others have committed.
-func (o *ownerState) flooded() bool {
-	return o.flight.long >= floodLeast && o.flight.ofNode.Load() >= floodBytes
+func (f *flight) flooded() bool {
+	return f.long*floodShare >= f.flood.most && f.flood.bytes.Load() >= int64(f.flood.most)
 }
 
 // backlogged returns a link to a replica on which long writes should wait for their turn, or nil. next is the volume's

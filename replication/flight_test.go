@@ -24,7 +24,7 @@ func TestFlood(t *testing.T) {
 				b.create((writes+1)*piece, 1)
 				b.inSync(1, 2)
 				disk.Set(rate, 0)
-				a.works.long.Add(others)
+				a.works.flood.bytes.Add(others)
 				var hosts sync.WaitGroup
 				for i := range uint64(writes) {
 					hosts.Go(func() { a.write(t, (i+1)*piece, pattern(i, piece)) })
@@ -32,12 +32,12 @@ func TestFlood(t *testing.T) {
 				synctest.Wait()
 				began := time.Now()
 				a.write(t, 0, pattern(0, blockSize))
-				ahead := max(floodBytes-others, floodLeast) + 5<<20 // and its own commit
+				ahead := max(floodBytes-others, floodBytes/floodShare) + 5<<20 // and its own commit
 				if took := time.Since(began); took > time.Duration(ahead)*time.Second/rate {
 					t.Errorf("the short write took %s", took)
 				}
-				if hosts.Wait(); a.works.long.Load() != others {
-					t.Errorf("%d bytes stay counted", a.works.long.Load()-others)
+				if hosts.Wait(); a.works.flood.bytes.Load() != others {
+					t.Errorf("%d bytes stay counted", a.works.flood.bytes.Load()-others)
 				}
 			})
 		})

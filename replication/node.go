@@ -29,6 +29,9 @@ type Config struct {
 	// Beyond it, commands are answered BUSY. Received operations are accepted even then: the budget of
 	// the sending node bounds them. Default 512 MiB.
 	Budget int64
+	// Flood is the bytes of long writes in flight on this node beyond which others are postponed (L7). A write of that
+	// length counts as long. Default 16 MiB.
+	Flood int
 	// Event records an event for the operator.
 	Event func(severity slog.Level, code, text string)
 	// Flush sends the answers of a batch of completed requests (scsi Hooks.Send).

@@ -21,7 +21,8 @@ func (v *Volume) enqueue(w *work, elsewhere func()) {
 		elsewhere()
 		return
 	}
-	if w.long() > 0 && (v.locks.postponed > 0 || v.owner.flooded() || v.owner.backlogged(v.next) != nil) {
+	if o := &v.owner; o.flight.longBytes(w) > 0 && (v.locks.postponed > 0 || o.flight.flooded() ||
+		o.backlogged(v.next) != nil) {
 		v.locks.postpone(&w.hold)
 		v.admit()
 	} else if v.locks.acquire(&w.hold) {
@@ -36,7 +37,7 @@ func (v *Volume) enqueue(w *work, elsewhere func()) {
 // for the link. The caller has mu, and calls dropRefused.
 func (v *Volume) admit() {
 	o := &v.owner
-	for v.locks.postponed > 0 && !o.flooded() {
+	for v.locks.postponed > 0 && !o.flight.flooded() {
 		if l := o.backlogged(v.next); l != nil {
 			if o.awaits != l {
 				o.awaits = l
@@ -55,7 +56,7 @@ func (v *Volume) admitAfter(l *link.Link) {
 		v.mu.Lock()
 		defer v.mu.Unlock()
 		before := v.owner.flight.long
-		if v.owner.awaits = nil; !v.owner.flooded() {
+		if v.owner.awaits = nil; !v.owner.flight.flooded() {
 			v.locks.admit(v.start)
 		}
 		v.admit()

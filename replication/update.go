@@ -91,7 +91,7 @@ func newVolume(n *Node, rec Record) *Volume {
 	v.copy.filling.missed, v.copy.filling.aside = &v.missed, aside{v}
 	v.door.route = v.route
 	v.owner.mender = mender{site: s, of: v, aside: aside{v}, policy: &v.policy, reducers: &n.reducers}
-	v.owner.givenUp.site, v.owner.flight.ofNode = s, &n.works.long
+	v.owner.givenUp.site, v.owner.flight.flood = s, &n.works.flood
 	v.owner.retiredAt = reign.Never
 	v.owner.syncing, v.owner.failing = map[NodeID]*resyncState{}, map[NodeID]failing{}
 	v.owner.unfinished = map[NodeID]*unfinished{}

@@ -56,7 +56,7 @@ type workPool struct {
 	}
 	used   atomic.Int64
 	budget int64
-	long   atomic.Int64                 // bytes of long writes in flight
+	flood  flood
 	done   func(op *lsfs.Op, err error) // called when the store has finished an operation
 }
 

@@ -40,6 +40,7 @@ type plan struct {
 	doors       bool                // nodes without a good copy forward requests of hosts, and know the ordered state
 	lists       bool                // replicas that were away are sent the blocks that they missed (Y11)
 	thin        bool                // hosts often unmap a whole run, so that chunks become holes (Y13)
+	flood       int                 // 0, or so few bytes that writes are often postponed (L7)
 	births      bool                // a volume begins as a snapshot of another one
 	ram         [birthsMax + 1]bool // by volume: mirrored-ram
 	unflushed   time.Duration       // longest time from a relaxed write to its flush
@@ -120,6 +121,7 @@ func draw(opt Options) plan {
 			p.doors = newRandom(seed, 19).chance(0.7)
 			p.lists = newRandom(seed, 21).chance(0.7)
 			p.thin = p.lists && newRandom(seed, 31).chance(0.2)
+			p.flood = []int{0, 0, 0, 1, 16 << 10}[newRandom(seed, 33).n(5)]
 			p.merciless = newRandom(seed, 30).chance(0.7)
 			// see "blackout" in harden
 			p.enabled["full"] = newRandom(seed, 23).chance(0.3) && opt.Only == nil && deterministic ||

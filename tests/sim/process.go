@@ -100,7 +100,7 @@ func (p *process) run() {
 	}
 	node := replication.NewNode(replication.Config{
 		Self: p.id, Incarnation: p.inc, Pool: p.store, Key: p.w.key, Control: s, Transport: transport{p},
-		Logger: p.w.logger(p.id), Timing: p.w.timing,
+		Logger: p.w.logger(p.id), Timing: p.w.timing, Flood: p.w.flood,
 		Event: func(_ slog.Level, code, text string) { p.w.said(p.id, code, text) }, Flush: func() {},
 		DropSessions: func(_ vol.ID, reason string) { p.drop(reason) },
 		Fatal:        func(err error) { p.withdrawn(err); go p.w.failed(p) },
