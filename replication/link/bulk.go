@@ -48,7 +48,6 @@ func (l *Link) CallBulk(h wire.Header, method wire.Method, head, data []byte, ca
 	if r.Answered && written != nil { // the answer may come before the write has returned
 		select {
 		case <-written:
-		case <-l.closed:
 		case <-cancel:
 			return Reply{}, ErrCancelled
 		}

@@ -254,6 +254,9 @@ func (l *Link) failLocked(err error) {
 		return
 	}
 	l.err = err
+	for _, b := range l.bulk {
+		close(b.written)
+	}
 	l.out, l.bulk = l.out.emptied(), nil
 	l.over.Store(true)
 	close(l.closed)

@@ -148,6 +148,30 @@ func TestBulkOvertakes(t *testing.T) {
 	})
 }
 
+// A bulk call that succeeds gives its buffers back, so it waits for their write, also on a link that was closed since.
+func TestBulkKeepsBuffers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := &gate{permits: make(chan struct{})}
+		l := New(2, g, noClock, 0)
+		go l.Write()
+		returned := make(chan error, 1)
+		go func() {
+			_, err := l.CallBulk(wire.Header{}, wire.SyncApply, wire.Begin(nil), make([]byte, bulkMin), nil)
+			returned <- err
+		}()
+		synctest.Wait()
+		l.Answer(wire.Header{Seq: 1, Flags: wire.StatusOK}, nil, nil)
+		l.Fail(net.ErrClosed)
+		if synctest.Wait(); len(returned) > 0 {
+			t.Error("the call has returned while its buffers are written")
+		}
+		close(g.permits)
+		if err := <-returned; err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 // someFrames returns frames as a link carries them: calls, and operations between them.
 func someFrames(sizes []int) (all []byte) {
 	for i, size := range sizes {
