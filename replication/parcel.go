@@ -60,7 +60,7 @@ func (s *resync) absence(r Replica, pos *wire.Position, from vol.Seq, theirs []u
 	return a, a.own
 }
 
-// covers says whether a list has all operations after from, and may be sent. Called with the volume's mu.
+// covers says whether a list has all operations after from, and may be sent (Y11). Called with the volume's mu.
 func (s *resync) covers(a *absence, from vol.Seq) bool {
 	return a != nil && a.changed.chunks != nil && s.v.node.sendMissed.Load() && 0 < from && a.since <= from
 }
