@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"runtime"
 	"slices"
@@ -453,8 +452,9 @@ func TestPromisedWhileLeaving(t *testing.T) {
 	a.write(t, 0, pattern(1, blockSize))
 	v, rec := a.Volume(1), b.record()
 	rec.Owner, rec.Epoch = 2, rec.Epoch+2
-	here, there := net.Pipe()
-	heir := link.New(2, here, a.now, 0)
+	here, _ := net.Pipe()
+	heir := link.New(2, here, a.now, 0) // nobody writes its queue
+	defer heir.Fail(net.ErrClosed)
 	v.mu.Lock()
 	v.leaving = true
 	v.mu.Unlock()
@@ -462,11 +462,9 @@ func TestPromisedWhileLeaving(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	go func() {
-		v.event(func(g *reign.Machine) { g.Recorded(a.now(), rec, true) })
-		heir.Fail(net.ErrClosed)
-	}()
-	got, _ := io.ReadAll(there)
+	v.event(func(g *reign.Machine) { g.Recorded(a.now(), rec, true) })
+	got := heir.Begin()
+	defer heir.Queue(got)
 	want := wire.Header{Type: wire.Gap, Volume: 1, Epoch: uint64(rec.Epoch), Seq: uint64(pos.Durable.Seq + 1)}
 	if !bytes.HasSuffix(got, wire.AppendFrame(nil, want, nil, nil)) {
 		t.Errorf("the new owner is not asked for operation %d: it gets %x", want.Seq, got)

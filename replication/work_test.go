@@ -7,6 +7,7 @@ import (
 	"net"
 	"runtime"
 	"testing"
+	"time"
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs"
@@ -23,12 +24,13 @@ func checkSent(t *testing.T, w *work, meanwhile func()) {
 	want := wire.AppendPrepare(nil, &w.op, w.source)
 	w.queueOn(l)
 	meanwhile()
-	go func() {
-		l.Send()
-		l.Fail(net.ErrClosed)
-	}()
-	if got, err := io.ReadAll(there); err != nil || !bytes.Equal(got, want) {
-		t.Errorf("the replica gets other bytes: %d of %d, %v", len(got), len(want), err)
+	go l.Write()
+	defer l.Fail(net.ErrClosed)
+	l.Send()
+	there.SetReadDeadline(time.Now().Add(time.Minute))
+	got := make([]byte, len(want))
+	if n, err := io.ReadFull(there, got); err != nil || !bytes.Equal(got, want) {
+		t.Errorf("the replica gets other bytes: %d of %d, %v", n, len(want), err)
 	}
 }
 

@@ -25,6 +25,7 @@ type Link struct {
 
 	conn    net.Conn
 	records *recordConn // below the TLS session of conn; nil: there is none
+	output  output      // nil: there is none
 	clock   func() reign.Instant
 	late    time.Duration // silence after which no frame is delivered (Z1); 0: no limit
 
@@ -33,7 +34,7 @@ type Link struct {
 	spare   queue  // the other one of the pair
 	bulk    []bulk // frames of resyncs, which are not in out
 	writing bool
-	refused bool // records wait below TLS, because the socket had no room for them
+	refused bool // bytes wait in output, because the socket had no room for them
 	err     error
 	calls   map[uint64]chan Reply
 	callID  uint64
@@ -78,8 +79,10 @@ func New(peer reign.NodeID, c net.Conn, clock func() reign.Instant, late time.Du
 	l.express.init()
 	l.long.init()
 	if t, ok := c.(interface{ NetConn() net.Conn }); ok {
-		l.records, _ = t.NetConn().(*recordConn)
+		c = t.NetConn()
 	}
+	l.records, _ = c.(*recordConn)
+	l.output, _ = c.(output)
 	return l
 }
 
@@ -147,7 +150,7 @@ func (l *Link) Send() {
 		l.mu.Unlock()
 		return
 	}
-	if l.out.len() <= inlineUnsent && !l.refused && len(l.bulk) == 0 {
+	if l.out.len() <= inlineUnsent && l.output != nil && !l.refused && len(l.bulk) == 0 {
 		l.writing = true
 		l.writeOutLocked(false) // only once: the link's goroutine writes frames that come meanwhile
 		l.writing = false

@@ -29,7 +29,7 @@ type recordConn struct {
 	reads    uint64 // from the socket
 
 	mu      sync.Mutex // held while records are written, so that they leave in the order of their calls
-	socket  *socket    // nil: every write may wait
+	socket  *socket    // nil: it is no socket, and takes nothing without waiting
 	gathers bool
 	hurries bool   // writes do not wait
 	out     []byte // records that wait for Release
@@ -53,7 +53,7 @@ func (r *recordConn) Gather() {
 	r.gathers = true
 }
 
-// Offer is Gather for a caller that must not wait for the peer. It needs a socket. The caller bounds what it writes.
+// Offer is Gather for a caller that must not wait for the peer. The caller bounds what it writes.
 func (r *recordConn) Offer() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -87,6 +87,9 @@ func (r *recordConn) Write(p []byte) (int, error) {
 
 func (r *recordConn) writeOutLocked() error {
 	if len(r.out) == 0 {
+		return nil
+	}
+	if r.hurries && r.socket == nil {
 		return nil
 	}
 	if r.hurries {

@@ -11,31 +11,39 @@ const (
 	writeTimeout = 5 * time.Second
 )
 
+// output is a connection, or the one below its TLS session, that collects writes; see recordConn. A link over any
+// other connection writes only on its own goroutine.
+type output interface {
+	// Gather lets writes wait until Release.
+	Gather()
+	// Offer is Gather, but neither the writes nor Release wait for the peer.
+	Offer()
+	// Release sends the collected bytes. After Offer some may be left, for the next Release.
+	Release() (left bool, err error)
+}
+
 // writer writes some buffers to a connection, in few calls of the system. After an error it writes nothing more.
 type writer struct {
-	conn    net.Conn
-	records *recordConn // nil: there is none
-	left    int         // bytes of the piece for which the deadline was set
-	err     error
+	conn   net.Conn
+	output output // nil: there is none
+	left   int    // bytes of the piece for which the deadline was set
+	err    error
 }
 
 // beginWrite returns a writer, which the caller ends. There is one at a time (Link.writing).
 func (l *Link) beginWrite() writer {
-	if l.records != nil {
-		l.records.Gather()
+	if l.output != nil {
+		l.output.Gather()
 	}
-	w := writer{conn: l.conn, records: l.records}
+	w := writer{conn: l.conn, output: l.output}
 	w.renew()
 	return w
 }
 
-// beginOffer is beginWrite for at most inlineUnsent bytes, by a caller that must not wait for the peer.
+// beginOffer is beginWrite for at most inlineUnsent bytes, by a caller that must not wait. It needs an output.
 func (l *Link) beginOffer() writer {
-	if l.records == nil || l.records.socket == nil {
-		return l.beginWrite()
-	}
-	l.records.Offer()
-	return writer{conn: l.conn, records: l.records, left: writePiece}
+	l.output.Offer()
+	return writer{conn: l.conn, output: l.output, left: writePiece}
 }
 
 // renew begins a piece.
@@ -58,8 +66,8 @@ func (w *writer) write(p []byte) {
 
 // end sends the records that still wait, and returns the first error. After beginOffer some may be left.
 func (w *writer) end() (left bool, err error) {
-	if w.err == nil && w.records != nil {
-		return w.records.Release()
+	if w.err == nil && w.output != nil {
+		return w.output.Release()
 	}
 	return false, w.err
 }

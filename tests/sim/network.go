@@ -107,6 +107,8 @@ type end struct {
 	in, out *pipe
 	err     error // it is over
 	rd, wd  time.Time
+	offers  bool // writes do not wait, until Release
+	left    bool // offered bytes are beyond the window
 }
 
 func wakeup(c chan struct{}) {
@@ -205,12 +207,14 @@ func (e *end) Write(b []byte) (int, error) {
 			return 0, e.err
 		}
 		p, now := e.out, time.Now()
-		if !e.wd.IsZero() && !now.Before(e.wd) {
+		if !e.offers && !e.wd.IsZero() && !now.Before(e.wd) {
 			e.n.mu.Unlock()
 			return 0, os.ErrDeadlineExceeded
 		}
-		if p.bytes() < window {
-			e.push(b, nil)
+		if p.bytes() < window || e.offers {
+			if len(b) > 0 {
+				e.push(b, nil)
+			}
 			e.n.mu.Unlock()
 			return len(b), nil
 		}
@@ -228,6 +232,28 @@ func (e *end) Write(b []byte) (int, error) {
 			t.Stop()
 		}
 	}
+}
+
+// Gather, Offer and Release are what a link uses of the socket below TLS. With them it writes short frames on the
+// caller's goroutine, as in the product.
+func (e *end) Gather() {}
+
+func (e *end) Offer() {
+	e.n.mu.Lock()
+	defer e.n.mu.Unlock()
+	e.offers = true
+}
+
+func (e *end) Release() (left bool, err error) {
+	e.n.mu.Lock()
+	waits := e.left && !e.offers
+	left = e.offers && e.out.bytes() > window
+	e.offers, e.left = false, left
+	e.n.mu.Unlock()
+	if waits {
+		_, err = e.Write(nil)
+	}
+	return left, err
 }
 
 // push sends bytes on their way, or the end of the connection. Called with the network's
