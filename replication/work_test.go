@@ -21,8 +21,10 @@ func checkSent(t *testing.T, w *work, meanwhile func()) {
 	t.Helper()
 	here, there := net.Pipe()
 	l := link.New(2, here, nil, 0)
-	want := wire.AppendPrepare(nil, &w.op, w.source)
+	const next = "the next frame" // shows that no other bytes follow
+	want := append(wire.AppendPrepare(nil, &w.op, w.source), next...)
 	w.queueOn(l)
+	l.Queue(append(l.Begin(), next...))
 	meanwhile()
 	go l.Write()
 	defer l.Fail(net.ErrClosed)
