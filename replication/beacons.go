@@ -32,10 +32,15 @@ func (n *Node) sendQueued() {
 // sendAnswers sends the answers of requests that were completed in a batch: to our own
 // initiators and to the nodes that forwarded some.
 func (n *Node) sendAnswers() {
+	n.sendInbound()
+	n.cfg.Flush()
+}
+
+// sendInbound is sendQueued for the links that other nodes opened.
+func (n *Node) sendInbound() {
 	for _, l := range *n.inbound.Load() {
 		l.Send()
 	}
-	n.cfg.Flush()
 }
 
 // askPeers makes the beacons that doubts wait for: for each such volume, one to every node that has a

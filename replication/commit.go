@@ -44,8 +44,6 @@ func (n *Node) committed() {
 	n.finish(n.commit.retired)
 	clear(n.commit.retired)
 	n.commit.retired = n.commit.retired[:0]
-	for _, l := range *n.inbound.Load() {
-		l.Send()
-	}
+	n.sendInbound()
 	n.sendQueued()
 }

@@ -43,9 +43,7 @@ func (n *Node) withdraw(reason string) {
 	for _, v := range volumes {
 		v.withdraw()
 	}
-	for _, l := range *n.inbound.Load() {
-		l.Send()
-	}
+	n.sendInbound()
 	n.cfg.DropSessions(0, reason) // before shut, so that initiators repeat their commands on another path
 	for _, v := range volumes {
 		v.sessions.end()
