@@ -29,8 +29,8 @@ type Config struct {
 	// Beyond it, commands are answered BUSY. Received operations are accepted even then: the budget of
 	// the sending node bounds them. Default 512 MiB.
 	Budget int64
-	// Flood is the bytes of long writes in flight on this node beyond which others are postponed (L7). A write of that
-	// length counts as long. Default 16 MiB.
+	// Flood is the bytes of long writes in flight on this node beyond which others are postponed (L7). Default 16 MiB.
+	// A value below longBytes also takes the place of that limit.
 	Flood int
 	// Event records an event for the operator.
 	Event func(severity slog.Level, code, text string)

@@ -88,8 +88,8 @@ func (f finder) described(ctx context.Context, id vol.ID) (*status.Volume, error
 // startMax is how long the answer to a change waits for the volume's new owner.
 const startMax = 5 * time.Second
 
-// served is described for a change that gives a volume a new owner. It waits until that node serves the volume, so that
-// the next command of a script finds it ready. If that takes long, the answer says that the volume is starting.
+// served describes a volume once its new owner serves it, so that the next command of a script finds it ready. After
+// startMax it describes the volume as starting.
 func (f finder) served(ctx context.Context, id vol.ID) (*status.Volume, error) {
 	end := time.Now().Add(startMax)
 	for pause := 5 * time.Millisecond; ; pause *= 2 {

@@ -87,7 +87,7 @@ func (o lateOwner) Status(context.Context) (*status.Status, error) {
 	return &status.Status{Volumes: []status.Volume{v}}, nil
 }
 
-// The answer to a change waits for the volume's new owner, but the change does not fail for one that is late.
+// served waits for the volume's new owner. A late owner is no error.
 func TestServed(t *testing.T) {
 	for _, c := range []struct {
 		starts, timeout, waitsMax time.Duration

@@ -53,7 +53,7 @@ func (r *recordConn) Gather() {
 	r.gathers = true
 }
 
-// Offer is Gather for a caller that must not wait for the peer. The caller bounds what it writes.
+// Offer is like Gather, but no write waits for the peer. Unsent records stay in RAM, so the caller writes few.
 func (r *recordConn) Offer() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -6,8 +6,8 @@ import (
 	"syscall"
 )
 
-// socket writes to a connection without waiting for room in it. How much room there is, only the kernel knows: a new
-// or idle connection has some 40 KiB, and a peer behind a firewall that drops packets frees none of it.
+// socket writes to a connection without waiting for room in it. Only the kernel knows how much room there is, and
+// none becomes free while a firewall drops the packets.
 type socket struct {
 	raw   syscall.RawConn
 	write func(fd uintptr) // writeTo, bound once, so that a write does not allocate

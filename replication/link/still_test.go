@@ -44,9 +44,8 @@ func narrowLink(t *testing.T) (*Link, net.Conn) {
 	return l, there
 }
 
-// TestSendDoesNotBlock (M1): sending to a node that stands still never blocks, however little room the socket has: the
-// sender may be the goroutine that commits, or the one that sends beacons. The link's own goroutine writes the rest,
-// also if no further frame comes.
+// TestSendDoesNotBlock (M1): Send returns when the socket is full, because commits and beacons depend on its callers.
+// The link's own goroutine writes the rest, even if no further frame comes.
 func TestSendDoesNotBlock(t *testing.T) {
 	for name, more := range map[string]int{"nothing follows": 0, "frames follow": 20} {
 		t.Run(name, func(t *testing.T) {

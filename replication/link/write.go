@@ -14,7 +14,7 @@ const (
 // output is a connection, or the one below its TLS session, that collects writes; see recordConn. A link over any
 // other connection writes only on its own goroutine.
 type output interface {
-	// Gather lets writes wait until Release.
+	// Gather collects the following writes until Release.
 	Gather()
 	// Offer is Gather, but neither the writes nor Release wait for the peer.
 	Offer()
