@@ -68,7 +68,35 @@ type salvageRig struct {
 	ids    []disks.Info
 }
 
-func newSalvageRig(t *testing.T, seed uint64, clean bool) *salvageRig {
+// newSalvageRig makes a pool that cannot do without the device named needed. Where metadata stands depends on the timing
+// of the cleaner, so that may take another try.
+func newSalvageRig(t *testing.T, seed uint64, clean bool, needed string) *salvageRig {
+	t.Helper()
+	for try := range uint64(5) {
+		if r := fillSalvageRig(t, seed+100*try, clean); r.needs(t, needed) {
+			return r
+		}
+	}
+	t.Fatalf("each pool opens without %s", needed)
+	return nil
+}
+
+// needs says whether a copy of the pool refuses to open without a device.
+func (r *salvageRig) needs(t *testing.T, path string) bool {
+	t.Helper()
+	c := r.copyOf()
+	c.lose(path)
+	c.cfg.Forget = []disks.ID{r.ids[slices.Index(r.names, path)].ID}
+	s, err := Open(context.Background(), c.cfg)
+	if err == nil {
+		mustClose(t, s)
+	} else if !errors.Is(err, disks.ErrLost) {
+		t.Fatalf("the pool without %s: %v", path, err)
+	}
+	return err != nil
+}
+
+func fillSalvageRig(t *testing.T, seed uint64, clean bool) *salvageRig {
 	t.Helper()
 	r := &salvageRig{rig: newRig(t, seed, 24<<20, 24<<20, 24<<20)}
 	r.opts = func(c *Config) { c.ScrubInterval, c.ReadAhead, c.IndexBytes = -1, -1, 1<<20 }
@@ -276,7 +304,7 @@ func TestSalvage(t *testing.T) {
 			continue
 		}
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			r := newSalvageRig(t, uint64(seed+1), clean)
+			r := newSalvageRig(t, uint64(seed+1), clean, fmt.Sprint("disk", seed%3))
 			if _, err := Salvage(ctx, r.cfg, false, nil); !errors.Is(err, ErrWhole) {
 				t.Fatalf("a whole pool: %v", err)
 			}
@@ -392,7 +420,7 @@ func TestSalvageCut(t *testing.T) {
 	t.Parallel()
 	oneClient(t)
 	ctx := context.Background()
-	base := newSalvageRig(t, 7, false)
+	base := newSalvageRig(t, 7, false, "disk0")
 	base.lose("disk0")
 	whole := base.copyOf()
 	report := whole.salvage(t)
@@ -447,7 +475,7 @@ func TestSalvageCut(t *testing.T) {
 func TestSalvageRot(t *testing.T) {
 	t.Parallel()
 	oneClient(t)
-	base := newSalvageRig(t, 3, true)
+	base := newSalvageRig(t, 3, true, "disk2")
 	base.lose("disk2")
 	clean := base.copyOf()
 	want := clean.salvage(t)
@@ -481,7 +509,7 @@ func TestSalvageRot(t *testing.T) {
 func TestSalvageUnreadable(t *testing.T) {
 	t.Parallel()
 	oneClient(t)
-	base := newSalvageRig(t, 3, true)
+	base := newSalvageRig(t, 3, true, "disk2")
 	base.lose("disk2")
 	want := base.copyOf().salvage(t)
 	// spoil salvages with so many unreadable pages at the end of each segment of one disk.
@@ -508,7 +536,7 @@ func TestSalvageUnreadable(t *testing.T) {
 func TestSalvageShort(t *testing.T) {
 	t.Parallel()
 	oneClient(t)
-	r := newSalvageRig(t, 5, true)
+	r := newSalvageRig(t, 5, true, "disk1")
 	r.lose("disk1")
 	r.salvage(t)
 	ended := make(chan struct{}, 1)
@@ -549,7 +577,7 @@ func TestSalvageShort(t *testing.T) {
 func TestEndSalvageTwice(t *testing.T) {
 	t.Parallel()
 	oneClient(t)
-	r := newSalvageRig(t, 5, true)
+	r := newSalvageRig(t, 5, true, "disk1")
 	r.lose("disk1")
 	r.salvage(t)
 	s := r.start()
@@ -577,7 +605,7 @@ func TestEndSalvageTwice(t *testing.T) {
 func TestSalvageFallback(t *testing.T) {
 	t.Parallel()
 	oneClient(t)
-	r := newSalvageRig(t, 6, false)
+	r := newSalvageRig(t, 6, false, "disk0")
 	r.lose("disk0")
 	r.salvage(t)
 	r.disks["disk1"].Reopen()
