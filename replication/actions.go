@@ -26,6 +26,7 @@ func (v *Volume) perform(a reign.Action, after []func()) []func() {
 	case reign.OpenEpoch:
 		v.log.Info("in-sync set changed", "epoch", v.g.Record().Epoch, "insync", v.g.Record().InSync)
 		v.owner.trackFollowers(v.g, v.node.self)
+		v.owner.carryResyncs(v.g.Record(), &n.resyncs)
 		v.appendEpoch(nil)
 		after = append(after, v.retire, n.Kick)
 	case reign.Demote:

@@ -2,6 +2,7 @@ package replication
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/twinsan/twinsan/replication/link"
@@ -17,18 +18,16 @@ import (
 // stream.
 type resync struct {
 	resyncState
-	v     *Volume
-	peer  NodeID
-	epoch vol.Epoch
+	v    *Volume
+	peer NodeID
 
 	gate     chan struct{} // see takeOff
 	sending  chan struct{} // one slot for each chunk being sent
-	turn     turn
 	lost     lostBlocks
 	term     uint64      // of the volume
 	mirrored vol.Seq     // newest operation before the live stream to the replica
 	schedule schedule    // zero without a list of what the replica missed
-	rest     *unfinished // chunks left to compare; nil before they are known
+	rest     *unfinished // the work that is left; nil before it is known
 	calls    int         // with mu of the volume: calls that the replica has not answered
 }
 
@@ -53,7 +52,7 @@ const chunkWait = 5 * time.Millisecond
 const gentleChunks = 1
 
 func newResync(v *Volume, peer NodeID, l *link.Link, epoch vol.Epoch) *resync {
-	return &resync{resyncState: resyncState{link: l}, v: v, peer: peer, epoch: epoch,
+	return &resync{resyncState: resyncState{link: l, epoch: epoch}, v: v, peer: peer,
 		gate: make(chan struct{}, 1), sending: make(chan struct{}, sentChunks)}
 }
 
@@ -75,15 +74,27 @@ func (s *resync) callBulk(method wire.Method, head, data []byte) (link.Reply, er
 	return s.callBy(s.link.CallBulk, method, head, data)
 }
 
+// callBy repeats a call that the EPOCH operation of this owner has overtaken: the replica has refused it (W2).
 func (s *resync) callBy(call func(wire.Header, wire.Method, []byte, []byte, <-chan struct{}) (link.Reply, error),
 	method wire.Method, meta, data []byte) (link.Reply, error) {
-	if err := s.ctx.Err(); err != nil {
-		return link.Reply{}, err
+	for {
+		if err := s.ctx.Err(); err != nil {
+			return link.Reply{}, err
+		}
+		epoch := s.epochNow()
+		s.waits(1, false)
+		r, err := call(wire.Header{Volume: uint64(s.v.id), Epoch: uint64(epoch)}, method, meta, data, s.ctx.Done())
+		s.waits(-1, err == nil)
+		if !errors.Is(err, link.ErrStale) || s.epochNow() == epoch {
+			return r, err
+		}
 	}
-	s.waits(1, false)
-	r, err := call(wire.Header{Volume: uint64(s.v.id), Epoch: uint64(s.epoch)}, method, meta, data, s.ctx.Done())
-	s.waits(-1, err == nil)
-	return r, err
+}
+
+func (s *resync) epochNow() vol.Epoch {
+	s.v.mu.Lock()
+	defer s.v.mu.Unlock()
+	return s.epoch
 }
 
 // sends counts contents that are about to be sent.
@@ -178,39 +189,36 @@ func (s *resync) places(now Instant) int32 {
 	return queue.share(int32(min(max(t.usualWrite()/chunkWait, parallelChunks), sentChunks)))
 }
 
-// begins records the chunks that have to be compared. away is nil if there is no list of what the replica missed.
-func (s *resync) begins(r Replica, from vol.Seq, chunks []uint32, away *absence) {
-	s.rest = &unfinished{replica: r.ID, process: s.link.Incarnation, term: s.term, from: from, seen: s.mirrored,
-		chunks: chunks, equal: make([]bool, len(chunks)), away: away}
+// begins records the work of this attempt. away is nil if there is no list of what the replica missed.
+func (s *resync) begins(from vol.Seq, d difference, away *absence) {
+	s.rest = &unfinished{replica: s.replica, process: s.link.Incarnation, term: s.term, from: from, seen: s.mirrored,
+		away: away, chunks: d.chunks, equal: make([]bool, len(d.chunks)), listed: slices.Clone(d.listed)}
 	if now := s.v.node.now(); away != nil {
 		s.schedule = scheduleAfter(now, now-away.began)
 	}
 }
 
-// leave keeps the remaining chunks for the next attempt. Called with mu of the volume.
+// leave keeps the remaining work for the next attempt. Called with mu of the volume.
 func (s *resync) leave() {
 	u := s.rest
 	if u == nil || s.stray || u.term != s.v.term {
 		return
 	}
-	left := make([]uint32, 0, len(u.chunks))
-	for i, c := range u.chunks {
-		if !u.equal[i] {
-			left = append(left, c)
-		}
+	if f := s.v.owner.follower(s.peer); f != nil {
+		u.seen = f.acked
 	}
-	u.chunks, u.equal = left, nil
+	u.dropDone()
 	s.v.owner.unfinished[s.peer] = u
 }
 
 // resumes returns what the previous attempt has left, or nil if that is no longer valid (Y10).
-func (s *resync) resumes(r Replica, pos *wire.Position, from vol.Seq, away *absence) *unfinished {
+func (s *resync) resumes(pos *wire.Position, from vol.Seq, away *absence) *unfinished {
 	v := s.v
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	u := v.owner.unfinished[s.peer]
-	if u == nil || !pos.Inconsistent || u.replica != r.ID || u.from != from || u.away != away || u.term != s.term ||
-		u.process != s.link.Incarnation {
+	if u == nil || !pos.Inconsistent || u.replica != s.replica || u.from != from || u.away != away ||
+		u.term != s.term || u.process != s.link.Incarnation {
 		return nil
 	}
 	return u

@@ -305,6 +305,8 @@ func (b *blockBits) add(from, to vol.BlockNo) {
 	}
 }
 
+func (b *blockBits) remove(i vol.BlockNo) { b[i/64] &^= 1 << (i % 64) }
+
 func (b *blockBits) count() (n int) {
 	for _, word := range b {
 		n += bits.OnesCount64(word)

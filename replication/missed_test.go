@@ -257,13 +257,13 @@ func TestListEnds(t *testing.T) {
 	if left := s.unlisted(a, []uint32{0}); len(left) != 0 {
 		t.Fatalf("chunks %v are compared", left)
 	}
-	if list, err := s.listed(a, nil, nil); err != nil || len(list) != 1 {
+	if list, err := s.listed(a, nil, []uint32{0}, nil); err != nil || len(list) != 1 {
 		t.Fatalf("%d chunks are listed, %v", len(list), err)
 	}
 	if err := v.RollBack(t.Context(), 50); err != nil {
 		t.Fatal(err)
 	}
-	if list, err := s.listed(a, nil, nil); err == nil {
+	if list, err := s.listed(a, nil, []uint32{0}, nil); err == nil {
 		t.Errorf("a list that has ended has %d chunks", len(list))
 	}
 	start(2, false)

@@ -2,6 +2,7 @@ package replication
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -68,11 +69,14 @@ type failing struct {
 func (f failing) with(l *link.Link) bool { return f.times > 0 && f.link.Incarnation == l.Incarnation }
 
 // resyncState is what the owner knows of a resync that runs: how far it is, and how to end it. Volume.mu
-// guards started, broke and stray.
+// guards epoch, started, broke and stray.
 type resyncState struct {
-	link   *link.Link // to the replica
-	ctx    context.Context
-	cancel context.CancelFunc
+	replica ReplicaID
+	link    *link.Link // to the replica
+	epoch   vol.Epoch  // in which the replica is called
+	turn    turn
+	ctx     context.Context
+	cancel  context.CancelFunc
 
 	progress
 	compared atomic.Int64 // chunks
@@ -86,4 +90,17 @@ type resyncState struct {
 func (a *resyncState) breakOff() {
 	a.broke = true
 	a.cancel()
+}
+
+// carryResyncs takes the resyncs along into the next epoch of this reign (Y10). It ends those of replicas that the
+// record no longer names. Called with mu.
+func (o *ownerState) carryResyncs(r *Record, queue *resyncQueue) {
+	for id, s := range o.syncing {
+		if !slices.Contains(r.Replicas, Replica{Node: id, ID: s.replica}) {
+			s.cancel()
+		} else if s.ctx.Err() == nil { // else it may be of an earlier reign
+			s.epoch = r.Epoch
+			queue.change(&s.turn, func() { s.turn.copies = len(r.InSync) })
+		}
+	}
 }

@@ -37,7 +37,7 @@ func (n *Node) SendSparse() { n.sendSparse.Store(true) }
 // absence returns the list of the blocks that the replica missed (Y11), and the chunks that only the replica has
 // changed. These are theirs, or, if an earlier resync has already changed the replica, the chunks that were found then.
 // The list is nil if it does not cover all operations after the common point.
-func (s *resync) absence(r Replica, pos *wire.Position, from vol.Seq, theirs []uint32) (*absence, []uint32) {
+func (s *resync) absence(pos *wire.Position, from vol.Seq, theirs []uint32) (*absence, []uint32) {
 	v := s.v
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -51,7 +51,7 @@ func (s *resync) absence(r Replica, pos *wire.Position, from vol.Seq, theirs []u
 		v.mu.Lock()
 		a = v.missed.away[s.peer]
 	}
-	if !s.covers(a, from) || a.replica != r.ID || s.mirrored <= from {
+	if !s.covers(a, from) || a.replica != s.replica || s.mirrored <= from {
 		return nil, theirs
 	}
 	if !a.filled || a.from != from || !pos.Inconsistent {
@@ -72,11 +72,10 @@ func (s *resync) unlisted(a *absence, chunks []uint32) []uint32 {
 	return slices.DeleteFunc(chunks, func(c uint32) bool { _, known := a.changed.chunks[c]; return known })
 }
 
-// listed returns the blocks to send: those of the list, except in the chunks that are compared anyway. Later writes
-// come by the stream. The list may have begun long before the common point, so if fresh is not nil, only chunks in it
-// are sent. It fails if the list has ended since absence returned it: chunks were left out of the comparison because of
-// the list.
-func (s *resync) listed(a *absence, compared, fresh []uint32) (list []chunkBlocks, err error) {
+// listed returns the blocks to send: those of the list in the chunks that are fresh, and those that an earlier attempt
+// has left unsent. It leaves out the chunks that are compared anyway. Later writes come by the stream. It fails if the
+// list has ended since absence returned it: chunks were left out of the comparison because of the list.
+func (s *resync) listed(a *absence, compared, fresh []uint32, unsent []chunkBlocks) (list []chunkBlocks, err error) {
 	if a == nil {
 		return nil, nil
 	}
@@ -87,8 +86,11 @@ func (s *resync) listed(a *absence, compared, fresh []uint32) (list []chunkBlock
 	if ended {
 		return nil, errListEnded
 	}
-	if fresh != nil {
-		list = slices.DeleteFunc(list, func(x chunkBlocks) bool { return !among(fresh, x.chunk) })
+	list = slices.DeleteFunc(list, func(x chunkBlocks) bool { return !among(fresh, x.chunk) })
+	for _, x := range unsent {
+		if !among(fresh, x.chunk) && !among(compared, x.chunk) {
+			list = append(list, x)
+		}
 	}
 	slices.SortFunc(list, func(a, b chunkBlocks) int { return cmp.Compare(a.chunk, b.chunk) })
 	return list, nil
@@ -140,6 +142,9 @@ func (s *resync) sendMissed(from origin, list []chunkBlocks) (again []uint32, er
 // read all of the blocks, only the chunks with unreadable ones are compared.
 func (s *resync) sendOrName(from origin, blocks []vol.BlockNo) (again []uint32, err error) {
 	err = s.sendParcel(&parcel{s: s, origin: from, blocks: blocks, sc: wire.SyncChunk{Version: from.point}})
+	if err == nil && from.snapshot == 0 {
+		s.rest.delivered(blocks)
+	}
 	unread := errors.As(err, new(*badBlock)) || damaged(err)
 	if !unread && !errors.Is(err, link.ErrAgain) {
 		return nil, err

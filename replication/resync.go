@@ -32,7 +32,7 @@ func (v *Volume) startResyncs() {
 			continue
 		}
 		s := newResync(v, r.Node, l, v.g.Record().Epoch)
-		s.started, s.term, s.sum = time.Now(), v.term, &v.node.resyncs.forecast.running
+		s.replica, s.started, s.term, s.sum = r.ID, time.Now(), v.term, &v.node.resyncs.forecast.running
 		from := (*v.node.peers.Load())[r.Node].stands(v.id)
 		s.turn.copies = len(v.g.Record().InSync)
 		s.turn.work = missing(v.g.Record(), from, v.next, v.size.Load()/blockSize)
@@ -40,14 +40,14 @@ func (v *Volume) startResyncs() {
 		s.ctx, s.cancel = context.WithCancel(v.node.ctx)
 		v.owner.syncing[r.Node] = &s.resyncState
 		v.node.resyncs.add(&s.turn)
-		v.node.spawn(func() { s.run(r) })
+		v.node.spawn(s.run)
 	}
 }
 
 // run is one whole attempt. After a failure, the versions of the chunks show the next attempt what is
-// left to do. Only the list of equal chunks is remembered, which saves comparing them again
+// left to do. The attempt also remembers what it has made equal, which saves doing that again
 // (unfinished).
-func (s *resync) run(r Replica) {
+func (s *resync) run() {
 	v, n := s.v, s.v.node
 	err := n.resyncs.enter(s.ctx, &s.turn)
 	if err == nil {
@@ -56,7 +56,7 @@ func (s *resync) run(r Replica) {
 		v.mu.Unlock()
 		s.presume(s.turn.bytes.Load())
 		v.policy.mirrors.Add(1)
-		err = s.whole(r)
+		err = s.whole()
 		v.policy.mirrors.Add(-1)
 		s.abandon()
 		s.turn.leave(&n.resyncs)
@@ -100,10 +100,9 @@ func (s *resync) endStream() {
 	v.retire()
 }
 
-// whole fills the replica. It switches on the live stream (Y3), copies all chunks that changed since
-// the common point on either side (Y1), or that an earlier attempt has left (Y10), then the snapshots,
-// and proposes the replica for the in-sync set.
-func (s *resync) whole(r Replica) error {
+// whole fills the replica. It switches on the live stream (Y3), copies what differs, then the snapshots, and proposes
+// the replica for the in-sync set.
+func (s *resync) whole() error {
 	v := s.v
 	c := v.localCopy()
 	if c == nil {
@@ -120,7 +119,7 @@ func (s *resync) whole(r Replica) error {
 	if err != nil {
 		return err
 	}
-	if ReplicaID(pos.Replica) != r.ID {
+	if ReplicaID(pos.Replica) != s.replica {
 		return fmt.Errorf("node %d holds another replica than the recorded one", s.peer)
 	}
 	m := c.Meta()
@@ -141,37 +140,11 @@ func (s *resync) whole(r Replica) error {
 	if err := v.regrow(s.ctx, c); err != nil {
 		return err
 	}
-	away, theirs := s.absence(r, &pos, from.Seq, theirs)
-	seen := from.Seq
-	if u := s.resumes(r, &pos, from.Seq, away); u != nil {
-		theirs, seen = u.chunks, u.seen
-	}
-	ours, err := c.ChangedChunks(s.ctx, seen)
+	d, err := s.differs(c, &pos, from.Seq, theirs)
 	if err != nil {
 		return err
 	}
-	var fresh []uint32 // chunks that have changed here since the common point; nil: not known
-	if away != nil {
-		if seen == from.Seq {
-			fresh = append([]uint32{}, ours...)
-		}
-		ours = s.unlisted(away, ours)
-	}
-	chunks := union(ours, theirs, c.Blocks())
-	// The replica may have to rebuild pages of its map, and each page leads to two chunks.
-	if from.Seq == 0 && pos.Durable.Epoch != 0 {
-		beside := slices.Clone(chunks)
-		for i := range beside {
-			beside[i] ^= 1
-		}
-		chunks = union(chunks, beside, c.Blocks())
-	}
-	s.begins(r, from.Seq, chunks, away)
-	missed, err := s.listed(away, chunks, fresh)
-	if err != nil {
-		return err
-	}
-	if err := s.transfer(c, from.Seq, difference{chunks, missed}); err != nil {
+	if err := s.transfer(c, from.Seq, d); err != nil {
 		return err
 	}
 	if err := s.awaitLost(c); err != nil {
@@ -188,7 +161,7 @@ func (s *resync) whole(r Replica) error {
 		nil); err != nil {
 		return err
 	}
-	if err := s.join(r); err != nil {
+	if err := s.join(); err != nil {
 		return err
 	}
 	for waiting := true; ; {
@@ -211,6 +184,38 @@ func (s *resync) whole(r Replica) error {
 		// after that.
 		waiting = pause(s.ctx, 5*time.Millisecond)
 	}
+}
+
+// differs returns where the replica's copy may differ from ours: in what has changed since the common point from on
+// either side (Y1), or in what an earlier attempt has left (Y10). theirs are the replica's changed chunks.
+func (s *resync) differs(c Copy, pos *wire.Position, from vol.Seq, theirs []uint32) (d difference, err error) {
+	away, theirs := s.absence(pos, from, theirs)
+	seen := from
+	var unsent []chunkBlocks
+	if u := s.resumes(pos, from, away); u != nil {
+		theirs, unsent, seen = u.chunks, u.listed, u.seen
+	}
+	fresh, err := c.ChangedChunks(s.ctx, seen)
+	if err != nil {
+		return d, err
+	}
+	ours := fresh
+	if away != nil {
+		ours = s.unlisted(away, slices.Clone(fresh))
+	}
+	d.chunks = union(ours, theirs, c.Blocks())
+	// The replica may have to rebuild pages of its map, and each page leads to two chunks.
+	if from == 0 && pos.Durable.Epoch != 0 {
+		beside := slices.Clone(d.chunks)
+		for i := range beside {
+			beside[i] ^= 1
+		}
+		d.chunks = union(d.chunks, beside, c.Blocks())
+	}
+	if d.listed, err = s.listed(away, d.chunks, fresh, unsent); err == nil {
+		s.begins(from, d, away)
+	}
+	return d, err
 }
 
 // transfer makes the replica's copy equal to ours where it may differ since the common point from. The live stream is
@@ -238,15 +243,17 @@ func (s *resync) transfer(c Copy, from vol.Seq, d difference) error {
 	if err != nil {
 		return err
 	}
-	s.expect(int64(len(left)+len(again)) * chunkBytes)
-	return s.copyChunks(c, slices.Concat(d.chunks, left, again), true)
+	again = append(left, again...)
+	s.rest.compares(again, c.Blocks())
+	s.expect(int64(len(again)) * chunkBytes)
+	return s.copyChunks(c, slices.Concat(d.chunks, again), true)
 }
 
 // join proposes the replica for the in-sync set as soon as it has everything (M4). From the start of
 // join nothing is acknowledged without the replica, because it may own the volume once the record names
 // it (DURABLE). This depends on the stream. Whatever breaks the stream also ends this resync under the
-// mutex, so one check under the mutex covers both.
-func (s *resync) join(r Replica) error {
+// mutex, so one check under the mutex covers both. While another proposal is undecided, join waits.
+func (s *resync) join() error {
 	v := s.v
 	v.mu.Lock()
 	if f := v.owner.follower(s.peer); f != nil {
@@ -259,18 +266,19 @@ func (s *resync) join(r Replica) error {
 		inc = Incarnation(p.inc.Load())
 	}
 	for {
-		level, proposed := false, false
+		due, proposed := false, false
 		v.event(func(g *reign.Machine) {
 			f := v.owner.follower(s.peer)
-			if level = f != nil && s.ctx.Err() == nil && f.acked >= last; level {
-				proposed = g.Grow(v.node.now(), s.peer, r.ID, inc)
+			level := f != nil && s.ctx.Err() == nil && f.acked >= last
+			if due = level && g.Undecided() == nil; due {
+				proposed = g.Grow(v.node.now(), s.peer, s.replica, inc)
 			}
 		})
 		switch {
 		case proposed:
 			return nil
-		case level:
-			return errors.New("the in-sync set is changing")
+		case due:
+			return errors.New("the replica cannot be proposed")
 		case !pause(s.ctx, 5*time.Millisecond):
 			return s.ctx.Err()
 		}
@@ -323,10 +331,14 @@ func (s *resync) start(c Copy, from vol.OpID, mode byte) ([]uint32, error) {
 // before that is in our own copy, so that the versions of the chunks include it.
 func (s *resync) mirror(c Copy) error {
 	v := s.v
-	if err := s.stored(); err != nil { // including the EPOCH operation of this reign
-		return err
-	}
 	v.mu.Lock()
+	for v.local < v.owner.opened { // the position names the newest epoch
+		v.mu.Unlock()
+		if err := s.stored(); err != nil {
+			return err
+		}
+		v.mu.Lock()
+	}
 	if v.g.Role() != Active || v.g.Record().Epoch != s.epoch {
 		v.mu.Unlock()
 		return errors.New("the reign ended")

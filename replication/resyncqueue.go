@@ -29,7 +29,7 @@ type resyncQueue struct {
 	forecast forecast
 }
 
-// turn is a resync that waits in the queue or runs.
+// turn is a resync that waits in the queue or runs. Once it is added, copies and runs change by resyncQueue.change.
 type turn struct {
 	copies int           // copies in sync
 	work   uint64        // estimated work: missing operations, or blocks
@@ -51,14 +51,28 @@ func (t *turn) before(o *turn) bool {
 	return t.copies < o.copies || t.copies == o.copies && t.work < o.work
 }
 
+// lone returns true if t runs for a volume with only one good copy.
+func (t *turn) lone() bool { return t.runs && t.copies <= 1 }
+
 // leave ends the turn, if it has not ended yet.
 func (t *turn) leave(q *resyncQueue) {
 	if t.runs {
-		t.runs, t.start = false, nil
-		if t.copies <= 1 {
-			q.lone.Add(-1)
-		}
+		q.change(t, func() { t.runs, t.start = false, nil })
 		q.leave()
+	}
+}
+
+// change calls f, which changes t, and keeps the count of lone resyncs right.
+func (q *resyncQueue) change(t *turn, f func()) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	was := t.lone()
+	f()
+	switch is := t.lone(); {
+	case is && !was:
+		q.lone.Add(1)
+	case was && !is:
+		q.lone.Add(-1)
 	}
 }
 
@@ -78,10 +92,7 @@ func (q *resyncQueue) enter(ctx context.Context, t *turn) error {
 	}
 	select {
 	case <-t.start:
-		t.runs = true
-		if t.copies <= 1 {
-			q.lone.Add(1)
-		}
+		q.change(t, func() { t.runs = true })
 		return nil
 	case <-ctx.Done():
 	}

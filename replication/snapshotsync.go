@@ -24,11 +24,10 @@ func (s *resync) snapshots(c Copy, live bool) error {
 	v, n := s.v, s.v.node
 	limit := vol.OpID{Epoch: ^vol.Epoch(0)}
 	if live {
-		upTo, err := s.takeStream()
-		if err != nil {
+		var err error
+		if limit, err = s.takeStream(); err != nil {
 			return err
 		}
-		limit = vol.OpID{Epoch: s.epoch, Seq: upTo}
 	}
 	// within returns true for snapshots taken before the limit. The replica gets later ones by the
 	// stream.
@@ -76,38 +75,38 @@ func nearest(ours []SnapshotCopy, i int, have map[vol.ID]bool) (older, younger S
 }
 
 // takeStream tells the replica that its content is whole. It waits until the replica and our own copy
-// have everything that was sequenced before, and returns the last number of that.
-func (s *resync) takeStream() (vol.Seq, error) {
+// have everything that was sequenced before, and returns the last operation of that.
+func (s *resync) takeStream() (vol.OpID, error) {
 	v := s.v
 	v.mu.Lock()
 	f := v.owner.follower(s.peer)
 	if v.g.Role() != Active || f == nil || f.link != s.link {
 		v.mu.Unlock()
-		return 0, errors.New("the stream to the replica broke")
+		return vol.OpID{}, errors.New("the stream to the replica broke")
 	}
-	upTo := v.next - 1
+	upTo := vol.OpID{Epoch: s.epoch, Seq: v.next - 1}
 	// Under the mutex, so that the call is in the stream before the next operation.
 	c := s.link.Start(wire.Header{Volume: uint64(v.id), Epoch: uint64(s.epoch)}, wire.SyncWhole, nil, nil)
 	v.mu.Unlock()
 	s.link.Send()
 	if _, err := s.link.Wait(c, s.ctx.Done()); err != nil {
-		return 0, err
+		return vol.OpID{}, err
 	}
 	for {
 		v.mu.Lock()
 		f := v.owner.follower(s.peer)
-		here, there := v.local >= upTo, f != nil && f.link == s.link && f.acked >= upTo
+		here, there := v.local >= upTo.Seq, f != nil && f.link == s.link && f.acked >= upTo.Seq
 		gone := f == nil || f.link != s.link
 		v.mu.Unlock()
 		if gone {
-			return 0, errors.New("the stream to the replica broke")
+			return vol.OpID{}, errors.New("the stream to the replica broke")
 		}
 		if here && there {
 			return upTo, nil
 		}
 		v.node.Kick()
 		if !pause(s.ctx, time.Millisecond) {
-			return 0, s.ctx.Err()
+			return vol.OpID{}, s.ctx.Err()
 		}
 	}
 }

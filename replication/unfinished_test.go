@@ -2,11 +2,15 @@ package replication
 
 import (
 	"fmt"
+	"math"
 	"net"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+
+	"github.com/twinsan/twinsan/replication/link"
 )
 
 // TestResyncGoesOn (Y10): the link breaks in the middle of a resync. The next attempt compares the remaining chunks and
@@ -70,4 +74,84 @@ func TestResyncGoesOn(t *testing.T) {
 		b.stop(2, c)
 		b.stop(1, a)
 	}
+}
+
+// TestMissedGoOn (Y10, Y11): the link breaks when a part of the missed blocks is sent. The next attempt sends the
+// others, and those of a chunk that was written meanwhile. What the stream has brought is no work for it.
+func TestMissedGoOn(t *testing.T) {
+	t.Parallel()
+	const chunks, missed = 96, 48 // MiB
+	b := newBench(t)
+	var left fuse
+	left.left.Store(math.MaxInt64)
+	b.wire = func(from NodeID, c net.Conn) net.Conn {
+		if from != 1 {
+			return c
+		}
+		return &sharedFuse{c, &left}
+	}
+	var last atomic.Pointer[string]
+	b.told = func(_ NodeID, code, text string) {
+		if code == "resync-started" {
+			last.Store(&text)
+		}
+	}
+	filled := b.asked(1)
+	nodes, start, leave := b.listing(chunks << 20)
+	leave(2)
+	for half := range uint64(2) { // so that two parcels have blocks of each chunk
+		for i := range uint64(chunks) {
+			nodes[1].write(t, i<<20+half<<18, pattern(2*i+half, 1<<18))
+		}
+	}
+	streamed := func() {
+		for i := range uint64(chunks) {
+			nodes[1].serve(t, Request{Op: OpWrite, Off: i<<20 + 1<<19, Len: blockSize, Data: pattern(1000+i, blockSize)})
+		}
+		left.left.Store(36 << 20)
+	}
+	filled.Store(&streamed)
+	start(2, false)
+	eventually(t, "the link breaks", func() bool { return left.left.Load() < 0 })
+	nodes[1].write(t, 0, pattern(2000, 2*blockSize))
+	left.left.Store(math.MaxInt64)
+	b.inSync(1, 2)
+	b.equal()
+	_, work, _ := strings.Cut(*last.Load(), " on: ")
+	var compared, sent int
+	if _, err := fmt.Sscanf(work, "%d MiB to compare, %d MiB", &compared, &sent); err != nil || compared > 0 ||
+		missed-36+sentChunks+2 < sent {
+		t.Errorf("of %d MiB the last attempt had %s (%v)", missed, work, err)
+	}
+}
+
+// TestComparedStaysCompared (Y4, Y10): an attempt has begun to compare a chunk in place of sending its listed blocks.
+// The next one compares that chunk too.
+func TestComparedStaysCompared(t *testing.T) {
+	t.Parallel()
+	const at = 2 << 20
+	b := newBench(t)
+	next := b.watch("resync-started")
+	bad := &rotten{block: at / blockSize}
+	bad.good.Store(true)
+	b.wrap = func(id NodeID, p Pool) Pool {
+		if id != 1 {
+			return p
+		}
+		return bad.around(p)
+	}
+	nodes, start, leave := b.listing(4 << 20)
+	leave(2)
+	nodes[1].write(t, at, pattern(1, blockSize))
+	bad.good.Store(false)
+	start(2, false)
+	eventually(t, "the event", func() bool { return strings.Contains(b.eventsOf(1), "resync-blocked") })
+	text := next(func() {
+		nodes[1].linkTo(2).Fail(link.ErrSilent)
+		bad.good.Store(true)
+	})
+	if !strings.HasSuffix(text, " 1 MiB to compare, 0 MiB that it missed") {
+		t.Error(text)
+	}
+	b.equal()
 }

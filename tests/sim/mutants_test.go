@@ -126,6 +126,7 @@ var mutants = []struct{ name, rule string }{
 	{"Y8", "a resync ends although a block could not be copied"},
 	{"Y9-last", "each record of a chunk brings the owner's version, not only the last one"},
 	{"Y10-written", "what was written after a resync broke off is not compared by the next one"},
+	{"Y10-unsent", "missed blocks that a resync had not sent when it broke off are not sent by the next one"},
 	{"Y10-process", "what a replica answered for in a resync counts after its process has ended"},
 	{"Y11-since", "a list of missed blocks counts although it began too late"},
 	{"Y11-past", "a list of missed blocks never begins before the process"},

@@ -101,6 +101,19 @@ func (w *world) brokenOff() {
 	w.mend(heal)
 }
 
+// brokenEarly: the link to a replica breaks when a resync knows its work, and has done none of it.
+func (w *world) brokenEarly() {
+	c := w.clients[0]
+	c.pinned(1, c.regs[1][0], time.Minute)
+	w.setDelay(60 * time.Millisecond)
+	w.refill(c)
+	begun := w.resyncs.Load()
+	w.soon("the resync begins", func() bool { return w.resyncs.Load() > begun })
+	w.breakLinks()
+	w.setSlow(2, 0)
+	w.mend(func() {})
+}
+
 // darkWhenEqual: a replica loses power when it has a part of a resync, and has not flushed it.
 func (w *world) darkWhenEqual() {
 	c := w.clients[0]

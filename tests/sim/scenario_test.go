@@ -98,6 +98,7 @@ var scenarios = []scenario{
 	{name: "writes while holes are cleared", nodes: 2, lists: true, play: (*world).writesWhileCleared},
 	{name: "killed while it is filled", nodes: 2, play: (*world).killedWhileFilled},
 	{name: "written after a resync broke off", nodes: 2, play: (*world).brokenOff},
+	{name: "a resync breaks off before its missed blocks are sent", nodes: 2, lists: true, play: (*world).brokenEarly},
 	{name: "dark after a part was made equal", nodes: 2, play: (*world).darkWhenEqual},
 	{name: "a write that is being stored when the filling begins", nodes: 2, play: (*world).storedLate},
 	{name: "writes while chunks are copied", nodes: 2, play: (*world).writesWhileFilled},
