@@ -1,7 +1,6 @@
 package replication
 
 import (
-	"math/bits"
 	"slices"
 	"sync/atomic"
 
@@ -157,12 +156,13 @@ func (m *missed) keep(blocks []vol.BlockNo, marks []bool) (news, sure bool) {
 		if marks[i] {
 			continue
 		}
-		set, known := m.stream.chunks[uint32(b/wire.ChunkBlocks)]
-		if !known && m.stream.full {
-			return news, false
-		}
-		if set.has(b % wire.ChunkBlocks) {
+		chunk := uint32(b / wire.ChunkBlocks)
+		set, known := m.stream.chunks[chunk]
+		switch {
+		case set.has(b%wire.ChunkBlocks) || !known && m.stream.whole.has(chunk):
 			marks[i], news = true, true
+		case !known && m.stream.full:
+			return news, false
 		}
 	}
 	return news, true
@@ -174,7 +174,10 @@ func (m *missed) untouched(chunks []uint32) []uint32 {
 	if m.stream == nil || m.stream.full {
 		return nil
 	}
-	return slices.DeleteFunc(chunks, func(c uint32) bool { _, changed := m.stream.chunks[c]; return changed })
+	return slices.DeleteFunc(chunks, func(c uint32) bool {
+		_, changed := m.stream.chunks[c]
+		return changed || m.stream.whole.has(c)
+	})
 }
 
 // span is the range of blocks that an operation changes.
@@ -219,107 +222,4 @@ func (r *recent) each(f func(span)) {
 	for i := range r.count {
 		f(r.ring[(r.last-vol.Seq(i))%recentOps])
 	}
-}
-
-// blockSet is a set of blocks, in chunks. A chunk that it has is complete: the set has every block of it that was
-// added. When the set is full, or after an operation on very many blocks, it takes no further chunks.
-type blockSet struct {
-	chunks map[uint32]blockBits
-	room   *atomic.Int64
-	full   bool     // it takes no more chunks, so it may lack some that were added
-	unsure []uint32 // chunks, ascending, that it never takes, although they may have been added
-}
-
-const (
-	// missedRoom bounds the chunks in all sets of a node. They take 50 bytes each.
-	missedRoom = 1 << 20
-	// spanMost bounds the chunks of one operation, because it is listed under the mutex of the volume.
-	spanMost = 4096
-	// newsMost bounds what is noted down of a list at a time. Beyond it, the list is written anew.
-	newsMost = 1 << 16
-)
-
-func newBlockSet(room *atomic.Int64) blockSet {
-	return blockSet{chunks: map[uint32]blockBits{}, room: room}
-}
-
-func (b *blockSet) add(s span) {
-	if s.all || s.count > spanMost*wire.ChunkBlocks {
-		b.free() // nothing about the chunks of the span can be said, and the others are not worth the search
-		return
-	}
-	for at, end := s.start, s.start+vol.BlockNo(s.count); at < end; {
-		chunk, from := uint32(at/wire.ChunkBlocks), at%wire.ChunkBlocks
-		to := min(from+end-at, wire.ChunkBlocks)
-		at += to - from
-		set, known := b.chunks[chunk]
-		if !known && (b.isUnsure(chunk) || !b.takes()) {
-			continue
-		}
-		set.add(from, to)
-		b.chunks[chunk] = set
-	}
-}
-
-// takes makes room for one more chunk, or returns false.
-func (b *blockSet) takes() bool {
-	if !b.full && b.room.Add(-1) < 0 {
-		b.room.Add(1)
-		b.full = true
-	}
-	return !b.full
-}
-
-// free drops all chunks and takes no more.
-func (b *blockSet) free() {
-	b.room.Add(int64(len(b.chunks)))
-	b.chunks, b.full = nil, true
-}
-
-// without returns the chunks that are not in except, which ascend, in no order.
-func (b *blockSet) without(except []uint32) []chunkBlocks {
-	out := make([]chunkBlocks, 0, len(b.chunks))
-	for chunk, set := range b.chunks {
-		if !among(except, chunk) {
-			out = append(out, chunkBlocks{chunk, set})
-		}
-	}
-	return out
-}
-
-// chunkBlocks are some blocks of a chunk.
-type chunkBlocks struct {
-	chunk  uint32
-	blocks blockBits
-}
-
-// blockBits has a bit for each block of a chunk.
-type blockBits [wire.ChunkBlocks / 64]uint64
-
-func (b *blockBits) has(i vol.BlockNo) bool { return b[i/64]&(1<<(i%64)) != 0 }
-
-// add adds the blocks [from, to) of the chunk.
-func (b *blockBits) add(from, to vol.BlockNo) {
-	for ; from < to; from++ {
-		b[from/64] |= 1 << (from % 64)
-	}
-}
-
-func (b *blockBits) remove(i vol.BlockNo) { b[i/64] &^= 1 << (i % 64) }
-
-func (b *blockBits) count() (n int) {
-	for _, word := range b {
-		n += bits.OnesCount64(word)
-	}
-	return n
-}
-
-// list appends the numbers of the blocks to dst.
-func (b *blockBits) list(chunk uint32, dst []vol.BlockNo) []vol.BlockNo {
-	for i, word := range b {
-		for ; word != 0; word &= word - 1 {
-			dst = append(dst, vol.BlockNo(chunk)*wire.ChunkBlocks+vol.BlockNo(64*i+bits.TrailingZeros64(word)))
-		}
-	}
-	return dst
 }

@@ -5,11 +5,13 @@ import (
 	"context"
 	"math/rand/v2"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 
 	"github.com/twinsan/twinsan/lsfs"
+	"github.com/twinsan/twinsan/replication/wire"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -238,37 +240,71 @@ func TestMissedVersions(t *testing.T) {
 	b.equal()
 }
 
-// TestListEnds (Y11): a rollback ends the list of missed blocks when a resync has left out listed chunks of the
-// comparison, and has not read the list yet. That attempt must not go on.
+// TestListEnds (Y11): a rollback ends the list of missed blocks when a resync has chosen to use it, and has not read it
+// yet. The replica gets what it missed all the same.
 func TestListEnds(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
+	filled := b.asked(1)
 	nodes, start, leave := b.listing(4 << 20)
 	leave(2)
 	v := nodes[1].Volume(1)
+	nodes[1].write(t, 8192, pattern(2, 8192))
 	if err := v.TakeSnapshot(t.Context(), 50); err != nil {
 		t.Fatal(err)
 	}
-	nodes[1].write(t, 8192, pattern(2, 8192))
-	v.mu.Lock()
-	a := v.missed.away[2]
-	v.mu.Unlock()
-	s := newResync(v, 2, nil, b.record().Epoch)
-	if left := s.unlisted(a, []uint32{0}); len(left) != 0 {
-		t.Fatalf("chunks %v are compared", left)
+	ends := func() {
+		v.mu.Lock()
+		defer v.mu.Unlock()
+		v.missed.away[2].changed.add(spanOf(&lsfs.Op{Kind: lsfs.OpRollback}))
 	}
-	if list, err := s.listed(a, nil, []uint32{0}, nil); err != nil || len(list) != 1 {
-		t.Fatalf("%d chunks are listed, %v", len(list), err)
-	}
-	if err := v.RollBack(t.Context(), 50); err != nil {
-		t.Fatal(err)
-	}
-	if list, err := s.listed(a, nil, []uint32{0}, nil); err == nil {
-		t.Errorf("a list that has ended has %d chunks", len(list))
-	}
+	filled.Store(&ends)
 	start(2, false)
 	b.inSync(1, 2)
+	if filled.Load() != nil {
+		t.Fatal("no resync asked for changed chunks")
+	}
 	b.equal()
+}
+
+// TestMissedTrim (Y11): a host trims far more chunks than the lists of a node have room for. Blocks that are written
+// afterwards are still listed.
+func TestMissedTrim(t *testing.T) {
+	t.Parallel()
+	const size, piece = 1 << 30, 64 << 20
+	b := newBench(t)
+	next := b.watch("resync-started")
+	nodes, start, leave := b.listing(size)
+	nodes[1].write(t, 3*piece, pattern(1, 2<<20))
+	leave(2)
+	nodes[1].missedRoom.Store(100)
+	for off := uint64(piece); off < size; off += piece {
+		nodes[1].serve(t, Request{Op: OpUnmap, Off: off, Len: piece})
+	}
+	nodes[1].write(t, 5<<20, pattern(2, 1<<20))
+	text := next(func() { start(2, false) })
+	if !strings.HasSuffix(text, " 0 MiB to compare, 1 MiB that it missed, 2 MiB of holes") {
+		t.Error(text)
+	}
+	b.equal()
+}
+
+// TestStreamedRun (Y11, Y13): a long unmap of the stream has brought all blocks of its chunks.
+func TestStreamedRun(t *testing.T) {
+	t.Parallel()
+	m := missed{room: new(atomic.Int64)}
+	m.room.Store(10)
+	m.mirror(7)
+	const start, end = wire.ChunkBlocks + 5, (runLeast+2)*wire.ChunkBlocks + 5
+	m.note(&lsfs.Op{Kind: lsfs.OpUnmap, ID: vol.OpID{Seq: 8}, Start: start, Count: end - start})
+	brought := make([]bool, 5)
+	_, sure := m.keep([]vol.BlockNo{start - 1, start, 4 * wire.ChunkBlocks, end - 1, end}, brought)
+	if !sure || !slices.Equal(brought, []bool{false, true, true, true, false}) {
+		t.Errorf("brought: %v, sure: %t", brought, sure)
+	}
+	if got := m.untouched([]uint32{0, 1, 4, runLeast + 2, runLeast + 3}); !slices.Equal(got, []uint32{0, runLeast + 3}) {
+		t.Errorf("untouched are %v", got)
+	}
 }
 
 // A list has every block that an operation after its beginning has changed, or says that it does not know.

@@ -23,19 +23,20 @@ type Notebook interface {
 
 // A notebook is a sequence of notes. Part of the format, do not change; another format begins with another word.
 //
-//	0  "missed 1"
+//	0  "missed 2"
 //
 // and for each note, all numbers little-endian:
 //
 //	 0  u32 CRC-32C of the rest   4  u32 length of the rest, from 8 on   8  u8 kind   9  u8 1: takes no new chunks
 //	10  u64 volume               18  replica that is away                34  u64 epoch, u64 number: newest operation
-//	50  list: u64 begins after this operation, u32 count of unsure chunks, each u32, and chunks: u32, 32 bytes of bits
+//	50  list: u64 begins after this operation, u32 count of runs of whole chunks, each u32 first and u32 end,
+//	    and chunks: u32, 32 bytes of bits
 //	50  more: u64 epoch, u64 number: newest operation of the note before, and runs of blocks: u64 start, u32 count
 //
 // A reader stops at a note that is damaged. The notes before it are valid, since each note says up to which operation
-// it knows the changes.
+// it knows the changes. A notebook of another format counts as empty: "missed 1" had single chunks in place of runs.
 const (
-	notesBegin = "missed 1"
+	notesBegin = "missed 2"
 	noteHead   = 50
 
 	noteList = 1 // the whole list, in place of an earlier one
@@ -257,9 +258,9 @@ func appendOpID(b []byte, id vol.OpID) []byte {
 // appendTo encodes the whole list.
 func (x *noted) appendTo(b []byte) []byte {
 	b = binary.LittleEndian.AppendUint64(b, uint64(x.since))
-	b = binary.LittleEndian.AppendUint32(b, uint32(len(x.changed.unsure)))
-	for _, chunk := range x.changed.unsure {
-		b = binary.LittleEndian.AppendUint32(b, chunk)
+	b = binary.LittleEndian.AppendUint32(b, uint32(len(x.changed.whole)))
+	for _, r := range x.changed.whole {
+		b = binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint32(b, r.first), r.end)
 	}
 	for chunk, set := range x.changed.chunks {
 		b = binary.LittleEndian.AppendUint32(b, chunk)
@@ -318,14 +319,18 @@ func readNote(lists map[noteKey]*noted, b []byte, room *atomic.Int64) bool {
 	if kind == noteEnd {
 		return true
 	}
-	if len(b) < 12 || uint64(len(b)-12) < 4*uint64(binary.LittleEndian.Uint32(b[8:])) {
+	if len(b) < 12 || uint64(len(b)-12) < 8*uint64(binary.LittleEndian.Uint32(b[8:])) {
 		return false
 	}
 	x = &noted{since: vol.Seq(binary.LittleEndian.Uint64(b)), last: last, changed: newBlockSet(room)}
-	unsure := binary.LittleEndian.Uint32(b[8:])
-	for b = b[12:]; unsure > 0; unsure-- {
-		x.changed.unsure = append(x.changed.unsure, binary.LittleEndian.Uint32(b))
-		b = b[4:]
+	runs := binary.LittleEndian.Uint32(b[8:])
+	for b = b[12:]; runs > 0; runs-- {
+		r := chunkRun{binary.LittleEndian.Uint32(b), binary.LittleEndian.Uint32(b[4:])}
+		if r.end <= r.first {
+			return false
+		}
+		x.changed.whole.add(r)
+		b = b[8:]
 	}
 	for ; len(b) >= 4+8*len(blockBits{}); b = b[4+8*len(blockBits{}):] {
 		if !x.changed.takes() {

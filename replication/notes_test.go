@@ -107,6 +107,8 @@ func TestNotes(t *testing.T) {
 					Start: vol.BlockNo(r.IntN(100 * wire.ChunkBlocks)), Count: uint32(r.IntN(4))}
 				if i == 0 {
 					op.Kind = lsfs.OpEpoch
+				} else if r.IntN(300) == 0 {
+					op.Kind, op.Count = lsfs.OpUnmap, uint32(r.IntN(2*runLeast*wire.ChunkBlocks))
 				}
 				v.missed.note(&op)
 				for b := range vol.BlockNo(spanOf(&op).count) {
@@ -126,11 +128,11 @@ func TestNotes(t *testing.T) {
 				if has && c.id.Seq > a.since && !set.has(c.at%wire.ChunkBlocks) {
 					t.Fatalf("seed %d, life %d: the list lacks block %d of operation %d", seed, life, c.at, c.id.Seq)
 				}
-				if has {
+				if has || a.changed.whole.has(uint32(c.at/wire.ChunkBlocks)) {
 					known++
 				}
 			}
-			if whole && room > 40 && len(a.changed.unsure) == 0 && !a.changed.full && known < len(log) {
+			if whole && room > 40 && !a.changed.full && known < len(log) {
 				t.Fatalf("seed %d, life %d: %d of %d changes are in the list", seed, life, known, len(log))
 			}
 			book.full = false

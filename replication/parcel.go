@@ -65,39 +65,6 @@ func (s *resync) covers(a *absence, from vol.Seq) bool {
 	return a != nil && a.changed.chunks != nil && s.v.node.sendMissed.Load() && 0 < from && a.since <= from
 }
 
-// unlisted returns those chunks of which the list does not have all changes.
-func (s *resync) unlisted(a *absence, chunks []uint32) []uint32 {
-	s.v.mu.Lock()
-	defer s.v.mu.Unlock()
-	return slices.DeleteFunc(chunks, func(c uint32) bool { _, known := a.changed.chunks[c]; return known })
-}
-
-// listed returns the blocks to send: those of the list in the chunks that are fresh, and those that an earlier attempt
-// has left unsent. It leaves out the chunks that are compared anyway. Later writes come by the stream. It fails if the
-// list has ended since absence returned it: chunks were left out of the comparison because of the list.
-func (s *resync) listed(a *absence, compared, fresh []uint32, unsent []chunkBlocks) (list []chunkBlocks, err error) {
-	if a == nil {
-		return nil, nil
-	}
-	s.v.mu.Lock()
-	ended := a.changed.chunks == nil
-	list = a.changed.without(compared)
-	s.v.mu.Unlock()
-	if ended {
-		return nil, errListEnded
-	}
-	list = slices.DeleteFunc(list, func(x chunkBlocks) bool { return !among(fresh, x.chunk) })
-	for _, x := range unsent {
-		if !among(fresh, x.chunk) && !among(compared, x.chunk) {
-			list = append(list, x)
-		}
-	}
-	slices.SortFunc(list, func(a, b chunkBlocks) int { return cmp.Compare(a.chunk, b.chunk) })
-	return list, nil
-}
-
-var errListEnded = errors.New("the list of the blocks that the replica missed has ended")
-
 // orderedBlocks is how many missed blocks are put in the order of the log at a time. They take 24 bytes each.
 const orderedBlocks = 1 << 20
 

@@ -73,12 +73,10 @@ func (a *absence) begin(past *noted, unsure []uint32) {
 // precede adds what changed before the set began (Y11). unsure are chunks, ascending, of which neither set may have all
 // blocks.
 func (b *blockSet) precede(past *blockSet, unsure []uint32) {
-	b.unsure = slices.Concat(past.unsure, unsure)
-	slices.Sort(b.unsure)
-	b.unsure = slices.Compact(b.unsure)
+	b.whole = joinRuns(b.whole, past.whole, unsure)
 	for chunk := range b.chunks {
 		_, known := past.chunks[chunk]
-		if b.isUnsure(chunk) || past.full && !known {
+		if b.whole.has(chunk) || past.full && !known {
 			delete(b.chunks, chunk)
 			b.room.Add(1)
 		}
@@ -87,7 +85,7 @@ func (b *blockSet) precede(past *blockSet, unsure []uint32) {
 		delete(past.chunks, chunk)
 		b.room.Add(1)
 		set, known := b.chunks[chunk]
-		if b.isUnsure(chunk) || !known && !b.takes() {
+		if b.whole.has(chunk) || !known && !b.takes() {
 			continue
 		}
 		for i := range set {
@@ -97,5 +95,3 @@ func (b *blockSet) precede(past *blockSet, unsure []uint32) {
 	}
 	b.full = b.full || past.full
 }
-
-func (b *blockSet) isUnsure(chunk uint32) bool { return among(b.unsure, chunk) }

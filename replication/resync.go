@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -199,11 +200,15 @@ func (s *resync) differs(c Copy, pos *wire.Position, from vol.Seq, theirs []uint
 	if err != nil {
 		return d, err
 	}
-	ours := fresh
-	if away != nil {
-		ours = s.unlisted(away, slices.Clone(fresh))
+	if d.chunks = fresh; away != nil {
+		d.narrowByList(&s.v.mu, &away.changed, math.MaxUint64)
 	}
-	d.chunks = union(ours, theirs, c.Blocks())
+	for _, x := range unsent {
+		if !among(fresh, x.chunk) {
+			d.listed = append(d.listed, x)
+		}
+	}
+	d.chunks = union(d.chunks, theirs, c.Blocks())
 	// The replica may have to rebuild pages of its map, and each page leads to two chunks.
 	if from == 0 && pos.Durable.Epoch != 0 {
 		beside := slices.Clone(d.chunks)
@@ -212,10 +217,10 @@ func (s *resync) differs(c Copy, pos *wire.Position, from vol.Seq, theirs []uint
 		}
 		d.chunks = union(d.chunks, beside, c.Blocks())
 	}
-	if d.listed, err = s.listed(away, d.chunks, fresh, unsent); err == nil {
-		s.begins(from, d, away)
-	}
-	return d, err
+	d.listed = slices.DeleteFunc(d.listed, func(x chunkBlocks) bool { return among(d.chunks, x.chunk) })
+	slices.SortFunc(d.listed, func(a, b chunkBlocks) int { return cmp.Compare(a.chunk, b.chunk) })
+	s.begins(from, d, away)
+	return d, nil
 }
 
 // transfer makes the replica's copy equal to ours where it may differ since the common point from. The live stream is
