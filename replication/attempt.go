@@ -189,12 +189,17 @@ func (s *resync) places(now Instant) int32 {
 	return queue.share(int32(min(max(t.usualWrite()/chunkWait, parallelChunks), sentChunks)))
 }
 
-// begins records the work of this attempt. away is nil if there is no list of what the replica missed.
-func (s *resync) begins(from vol.Seq, d difference, away *absence) {
+// begins records the work of this attempt. away is nil if there is no list of what the replica missed. resumed is the
+// rest of an earlier attempt, whose schedule still ends at the same time, or nil.
+func (s *resync) begins(from vol.Seq, d difference, away *absence, resumed *unfinished) {
 	s.rest = &unfinished{replica: s.replica, process: s.link.Incarnation, term: s.term, from: from, seen: s.mirrored,
 		away: away, chunks: d.chunks, equal: make([]bool, len(d.chunks)), listed: slices.Clone(d.listed)}
-	if now := s.v.node.now(); away != nil {
+	switch now := s.v.node.now(); {
+	case away == nil:
+	case resumed == nil:
 		s.schedule = scheduleAfter(now, now-away.began)
+	default:
+		s.schedule = schedule{from: now, until: resumed.until}
 	}
 }
 
@@ -207,7 +212,11 @@ func (s *resync) leave() {
 	if f := s.v.owner.follower(s.peer); f != nil {
 		u.seen = f.acked
 	}
+	if u.away != nil {
+		s.v.missed.brokeOff(s.peer, u.seen)
+	}
 	u.dropDone()
+	u.until = s.schedule.until
 	s.v.owner.unfinished[s.peer] = u
 }
 

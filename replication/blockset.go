@@ -102,6 +102,12 @@ func (b *blockBits) add(from, to vol.BlockNo) {
 	}
 }
 
+func (b *blockBits) join(other *blockBits) {
+	for i := range b {
+		b[i] |= other[i]
+	}
+}
+
 func (b *blockBits) remove(i vol.BlockNo) { b[i/64] &^= 1 << (i % 64) }
 
 func (b *blockBits) count() (n int) {

@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -26,6 +27,23 @@ func (d *difference) listedBlocks() (n int) {
 		n += d.listed[i].blocks.count()
 	}
 	return n
+}
+
+// list adds blocks to the listed ones, and puts these in order, each chunk once. It leaves out the chunks that are
+// compared anyway, which ascend.
+func (d *difference) list(more []chunkBlocks) {
+	all := append(d.listed, more...)
+	slices.SortFunc(all, func(a, b chunkBlocks) int { return cmp.Compare(a.chunk, b.chunk) })
+	d.listed = all[:0]
+	for _, x := range all {
+		switch last := len(d.listed) - 1; {
+		case among(d.chunks, x.chunk):
+		case last >= 0 && d.listed[last].chunk == x.chunk:
+			d.listed[last].blocks.join(&x.blocks)
+		default:
+			d.listed = append(d.listed, x)
+		}
+	}
 }
 
 // narrowAtOnce is how many chunks are looked up in a list while hosts wait for its mutex.

@@ -46,6 +46,10 @@ type absence struct {
 	filled bool
 	from   vol.Seq
 	own    []uint32
+
+	// later has the blocks that changed after the stream of a resync broke off (Y10). It is nil if no resync waits
+	// to go on, or if recent did not reach back to the break.
+	later *blockSet
 }
 
 // note records an operation that goes into the log here. Called with mu.
@@ -61,6 +65,9 @@ func (m *missed) note(op *lsfs.Op) {
 	m.last = op.ID
 	for _, a := range m.away {
 		a.changed.add(s)
+		if a.later != nil {
+			a.later.add(s)
+		}
 		if m.noted && s != (span{}) && !a.rewrite {
 			a.news = append(a.news, s)
 			a.rewrite = len(a.news) == newsMost
@@ -91,7 +98,7 @@ func (m *missed) follow(now Instant, r *Record, self NodeID, opens vol.Seq, exte
 		a := &absence{replica: x.ID, began: now, since: opens, changed: newBlockSet(m.room), rewrite: true}
 		if !m.disturbed.Load() && m.recent.count > 0 && m.recent.last == opens-1 {
 			a.since -= vol.Seq(m.recent.count) + 1
-			m.recent.each(a.changed.add)
+			m.recent.each(a.since, a.changed.add)
 		} else {
 			a.past = make(chan struct{})
 			extend(x.Node, a)
@@ -104,8 +111,34 @@ func (m *missed) follow(now Instant, r *Record, self NodeID, opens vol.Seq, exte
 }
 
 func (m *missed) drop(id NodeID) {
-	m.away[id].changed.free()
+	m.away[id].free()
 	delete(m.away, id)
+}
+
+// brokeOff begins to list the blocks that change after the operation seen, the last one that a replica has from the
+// stream. Called with mu, at the owner.
+func (m *missed) brokeOff(id NodeID, seen vol.Seq) {
+	a := m.away[id]
+	if a == nil {
+		return
+	}
+	if a.endLater(); m.recent.last <= seen+vol.Seq(m.recent.count) {
+		later := newBlockSet(m.room)
+		m.recent.each(seen, later.add)
+		a.later = &later
+	}
+}
+
+func (a *absence) endLater() {
+	if a.later != nil {
+		a.later.free()
+		a.later = nil
+	}
+}
+
+func (a *absence) free() {
+	a.changed.free()
+	a.endLater()
 }
 
 // reset forgets everything: the reign is over, or the copy has become another one. Called with mu.
@@ -121,7 +154,7 @@ func (m *missed) reset() {
 // with mu, at the owner.
 func (m *missed) end() {
 	for _, a := range m.away {
-		a.changed.free()
+		a.free()
 	}
 	m.recent.count = 0
 }
@@ -218,8 +251,9 @@ func (r *recent) add(seq vol.Seq, s span) {
 	r.ring[seq%recentOps] = s
 }
 
-func (r *recent) each(f func(span)) {
-	for i := range r.count {
-		f(r.ring[(r.last-vol.Seq(i))%recentOps])
+// each calls f for the operations after since, all of which r has.
+func (r *recent) each(since vol.Seq, f func(span)) {
+	for seq := since + 1; seq <= r.last; seq++ {
+		f(r.ring[seq%recentOps])
 	}
 }

@@ -65,6 +65,22 @@ func (s *resync) covers(a *absence, from vol.Seq) bool {
 	return a != nil && a.changed.chunks != nil && s.v.node.sendMissed.Load() && 0 < from && a.since <= from
 }
 
+// narrow replaces chunks by their listed blocks. An attempt that continues another one needs only the blocks that
+// changed in between: under random writes nearly every chunk does, and the whole list would be sent each time.
+func (s *resync) narrow(d *difference, a *absence, resumed bool) {
+	mu := &s.v.mu
+	mu.Lock()
+	later := a.later
+	mu.Unlock()
+	if resumed && later != nil {
+		d.narrowByList(mu, later, math.MaxUint64)
+	}
+	d.narrowByList(mu, &a.changed, math.MaxUint64)
+	mu.Lock()
+	a.endLater()
+	mu.Unlock()
+}
+
 // orderedBlocks is how many missed blocks are put in the order of the log at a time. They take 24 bytes each.
 const orderedBlocks = 1 << 20
 

@@ -88,9 +88,7 @@ func (b *blockSet) precede(past *blockSet, unsure []uint32) {
 		if b.whole.has(chunk) || !known && !b.takes() {
 			continue
 		}
-		for i := range set {
-			set[i] |= blocks[i]
-		}
+		set.join(&blocks)
 		b.chunks[chunk] = set
 	}
 	b.full = b.full || past.full

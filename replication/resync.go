@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
@@ -193,7 +192,8 @@ func (s *resync) differs(c Copy, pos *wire.Position, from vol.Seq, theirs []uint
 	away, theirs := s.absence(pos, from, theirs)
 	seen := from
 	var unsent []chunkBlocks
-	if u := s.resumes(pos, from, away); u != nil {
+	u := s.resumes(pos, from, away)
+	if u != nil {
 		theirs, unsent, seen = u.chunks, u.listed, u.seen
 	}
 	fresh, err := c.ChangedChunks(s.ctx, seen)
@@ -201,12 +201,7 @@ func (s *resync) differs(c Copy, pos *wire.Position, from vol.Seq, theirs []uint
 		return d, err
 	}
 	if d.chunks = fresh; away != nil {
-		d.narrowByList(&s.v.mu, &away.changed, math.MaxUint64)
-	}
-	for _, x := range unsent {
-		if !among(fresh, x.chunk) {
-			d.listed = append(d.listed, x)
-		}
+		s.narrow(&d, away, u != nil)
 	}
 	d.chunks = union(d.chunks, theirs, c.Blocks())
 	// The replica may have to rebuild pages of its map, and each page leads to two chunks.
@@ -217,9 +212,8 @@ func (s *resync) differs(c Copy, pos *wire.Position, from vol.Seq, theirs []uint
 		}
 		d.chunks = union(d.chunks, beside, c.Blocks())
 	}
-	d.listed = slices.DeleteFunc(d.listed, func(x chunkBlocks) bool { return among(d.chunks, x.chunk) })
-	slices.SortFunc(d.listed, func(a, b chunkBlocks) int { return cmp.Compare(a.chunk, b.chunk) })
-	s.begins(from, d, away)
+	d.list(unsent)
+	s.begins(from, d, away, u)
 	return d, nil
 }
 

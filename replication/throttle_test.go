@@ -281,7 +281,7 @@ func TestPlaces(t *testing.T) {
 			}
 		}
 		s := newResync(&Volume{node: n}, 2, &link.Link{}, 1)
-		s.begins(0, difference{}, c.away)
+		s.begins(0, difference{}, c.away, nil)
 		s.total.Store(100)
 		s.done.Store(c.done)
 		if got := s.places(c.at); got != c.want {

@@ -10,7 +10,7 @@ import (
 )
 
 // unfinished is the remaining work of a resync that broke off, for the next attempt (Y10). Chunks and blocks that
-// were made equal are still equal, except in chunks written since, which have newer versions at the owner.
+// were made equal are still equal, except those written since. Their chunks have newer versions at the owner.
 // This is true as long as
 //
 //	the owner's reign lasts        the owner's log has every operation that the replica was sent
@@ -24,6 +24,7 @@ type unfinished struct {
 	from    vol.Seq     // chunks that were newer on either side had to be compared
 	seen    vol.Seq     // the replica has stored the stream up to here: newer chunks are work again
 	away    *absence    // the list that has the other changes; nil: none was used
+	until   Instant     // end of the schedule, with a list
 
 	mu     sync.Mutex    // guards the rest while chunks or parcels are under way
 	chunks []uint32      // chunks to compare, ascending

@@ -77,7 +77,7 @@ func TestResyncGoesOn(t *testing.T) {
 }
 
 // TestMissedGoOn (Y10, Y11): the link breaks when a part of the missed blocks is sent. The next attempt sends the
-// others, and those of a chunk that was written meanwhile. What the stream has brought is no work for it.
+// others, and those that were written meanwhile, one in each chunk. It does not send what the stream has brought.
 func TestMissedGoOn(t *testing.T) {
 	t.Parallel()
 	const chunks, missed = 96, 48 // MiB
@@ -113,7 +113,9 @@ func TestMissedGoOn(t *testing.T) {
 	filled.Store(&streamed)
 	start(2, false)
 	eventually(t, "the link breaks", func() bool { return left.left.Load() < 0 })
-	nodes[1].write(t, 0, pattern(2000, 2*blockSize))
+	for i := range uint64(chunks) {
+		nodes[1].write(t, i<<20+3<<18, pattern(2000+i, blockSize))
+	}
 	left.left.Store(math.MaxInt64)
 	b.inSync(1, 2)
 	b.equal()
