@@ -41,12 +41,7 @@ func TestResyncOutlastsEpoch(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
 	g := newBarrier()
-	b.wrap = func(id NodeID, p Pool) Pool {
-		if id != 3 {
-			return p
-		}
-		return wrappedPool{p, func(c Copy) Copy { return gatedCopy{c, g} }}
-	}
+	b.wrapPool(3, func(p Pool) Pool { return wrappedPool{p, func(c Copy) Copy { return gatedCopy{c, g} }} })
 	a := b.loneOwner(4 << 20)
 	g.armed.Store(true)
 	b.start(3)

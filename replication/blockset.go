@@ -25,7 +25,7 @@ const (
 	// An unmap or a clone of runLeast chunks or more is kept as a run: a host may trim terabytes in a minute. A set has
 	// runsMost of these, in 128 KiB; further ones take room for each chunk.
 	runLeast, runsMost = 16, 1 << 14
-	// newsMost bounds what is noted down of a list at a time. Beyond it, the list is written anew.
+	// newsMost bounds the spans of one note. With more, the whole list is written again.
 	newsMost = 1 << 16
 )
 

@@ -92,12 +92,7 @@ func TestLostBlock(t *testing.T) {
 	const size = 8 << 20
 	bad := &rotten{block: 700}
 	bad.good.Store(true)
-	b.wrap = func(id NodeID, p Pool) Pool {
-		if id != 1 {
-			return p
-		}
-		return bad.around(p)
-	}
+	b.wrapPool(1, bad.around)
 	a := b.start(1)
 	c := b.startOn(2, path, true)
 	b.create(size, 1)
@@ -138,12 +133,7 @@ func TestResyncWithoutRoomForRepairs(t *testing.T) {
 	b.members = []NodeID{1, 2, 3}
 	bad := &rotten{block: 700, full: true}
 	bad.good.Store(true)
-	b.wrap = func(id NodeID, p Pool) Pool {
-		if id != 1 {
-			return p
-		}
-		return bad.around(p)
-	}
+	b.wrapPool(1, bad.around)
 	a, _, c := b.start(1), b.start(2), b.start(3)
 	const size = 8 << 20
 	b.create(size, 1)

@@ -115,8 +115,8 @@ func (m *missed) drop(id NodeID) {
 	delete(m.away, id)
 }
 
-// brokeOff begins to list the blocks that change after the operation seen, the last one that a replica has from the
-// stream. Called with mu, at the owner.
+// brokeOff begins absence.later when a resync breaks off. seen is the replica's last acknowledgement. Called with mu,
+// at the owner.
 func (m *missed) brokeOff(id NodeID, seen vol.Seq) {
 	a := m.away[id]
 	if a == nil {

@@ -75,12 +75,7 @@ func TestMissedUnreadable(t *testing.T) {
 	next := b.watch("resync-done")
 	bad := &rotten{block: at / blockSize}
 	bad.good.Store(true)
-	b.wrap = func(id NodeID, p Pool) Pool {
-		if id != 1 {
-			return p
-		}
-		return bad.around(p)
-	}
+	b.wrapPool(1, bad.around)
 	nodes, start, leave := b.listing(size)
 	leave(2)
 	for i := range uint64(40) {
@@ -241,7 +236,7 @@ func TestMissedVersions(t *testing.T) {
 }
 
 // TestListEnds (Y11): a rollback ends the list of missed blocks when a resync has chosen to use it, and has not read it
-// yet. The replica gets what it missed all the same.
+// yet. The replica still gets the missed blocks.
 func TestListEnds(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)

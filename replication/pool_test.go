@@ -26,3 +26,13 @@ func (p wrappedPool) CreateCopy(ctx context.Context, id vol.ID, blocks uint64, r
 	}
 	return p.wrap(c), nil
 }
+
+// wrapPool wraps the pool of one node. It is called before that node starts.
+func (b *bench) wrapPool(node NodeID, wrap func(Pool) Pool) {
+	b.wrap = func(id NodeID, p Pool) Pool {
+		if id != node {
+			return p
+		}
+		return wrap(p)
+	}
+}

@@ -45,8 +45,7 @@ func (v *Volume) startResyncs() {
 }
 
 // run is one whole attempt. After a failure, the versions of the chunks show the next attempt what is
-// left to do. The attempt also remembers what it has made equal, which saves doing that again
-// (unfinished).
+// left to do. Within one reign the next attempt skips the finished work (unfinished).
 func (s *resync) run() {
 	v, n := s.v, s.v.node
 	err := n.resyncs.enter(s.ctx, &s.turn)
@@ -186,8 +185,8 @@ func (s *resync) whole() error {
 	}
 }
 
-// differs returns where the replica's copy may differ from ours: in what has changed since the common point from on
-// either side (Y1), or in what an earlier attempt has left (Y10). theirs are the replica's changed chunks.
+// differs returns the work of this attempt: the changes of both copies after the common point (Y1), or the rest of an
+// earlier attempt (Y10). from is the common point, and theirs are the replica's changed chunks.
 func (s *resync) differs(c Copy, pos *wire.Position, from vol.Seq, theirs []uint32) (d difference, err error) {
 	away, theirs := s.absence(pos, from, theirs)
 	seen := from

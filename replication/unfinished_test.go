@@ -76,8 +76,8 @@ func TestResyncGoesOn(t *testing.T) {
 	}
 }
 
-// TestMissedGoOn (Y10, Y11): the link breaks when a part of the missed blocks is sent. The next attempt sends the
-// others, and those that were written meanwhile, one in each chunk. It does not send what the stream has brought.
+// TestMissedGoOn (Y10, Y11): the link breaks when a part of the missed blocks is sent. Meanwhile a host writes one
+// block in each chunk. The next attempt sends only the unsent blocks and the new ones.
 func TestMissedGoOn(t *testing.T) {
 	t.Parallel()
 	const chunks, missed = 96, 48 // MiB
@@ -136,12 +136,7 @@ func TestComparedStaysCompared(t *testing.T) {
 	next := b.watch("resync-started")
 	bad := &rotten{block: at / blockSize}
 	bad.good.Store(true)
-	b.wrap = func(id NodeID, p Pool) Pool {
-		if id != 1 {
-			return p
-		}
-		return bad.around(p)
-	}
+	b.wrapPool(1, bad.around)
 	nodes, start, leave := b.listing(4 << 20)
 	leave(2)
 	nodes[1].write(t, at, pattern(1, blockSize))
