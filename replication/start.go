@@ -4,9 +4,6 @@ import (
 	"cmp"
 	"context"
 	"net"
-	"unsafe"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/twinsan/twinsan/replication/link"
 	"github.com/twinsan/twinsan/replication/pace"
@@ -23,7 +20,7 @@ func NewNode(cfg Config) *Node {
 		cfg.Budget = 512 << 20
 	}
 	if cfg.Clock == nil {
-		cfg.Clock = bootTime
+		cfg.Clock = systemClock().now
 	}
 	n := &Node{
 		cfg: cfg, self: cfg.Self, pool: cfg.Pool, log: cfg.Logger, timing: cfg.Timing,
@@ -54,16 +51,6 @@ func NewNode(cfg Config) *Node {
 		n.spawn(n.keepNotes)
 	}
 	return n
-}
-
-func bootTime() Instant {
-	var ts unix.Timespec
-	// The call never waits, so the runtime need not know of it.
-	_, _, e := unix.RawSyscall(unix.SYS_CLOCK_GETTIME, unix.CLOCK_BOOTTIME, uintptr(unsafe.Pointer(&ts)), 0)
-	if e != 0 {
-		panic("CLOCK_BOOTTIME: " + e.Error()) // Linux has it since 2.6.39
-	}
-	return Instant(ts.Nano())
 }
 
 // Close stops serving, closes every link and waits for all goroutines. Open requests fail with
