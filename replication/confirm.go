@@ -16,12 +16,12 @@ import (
 // vouch answers r with data that was read from this node's copy in the given term: at once if the lease
 // allows it (R1), else when the other nodes have confirmed it (R3). A beacon that this needs leaves
 // with the next Kick.
-func (m *membership) vouch(term uint64, r *Request, elsewhere func()) {
+func (m *membership) vouch(term uint64, r *Request) {
 	if m.mayServe() {
 		endRequest(r, nil)
 		return
 	}
-	m.confirm(term, func(err error) { m.out.answer(r, err, elsewhere) })
+	m.confirm(term, func(err error) { m.out.answer(r, err) })
 }
 
 // vouched is vouch for callers that can block. It returns nil if data read in the given term is

@@ -43,7 +43,8 @@
 //	ownerstate, copystate, doorstate what a volume knows as owner, as replica, and without a copy
 //
 // A lower file that has to call a higher one declares the call: performer (the membership's actions),
-// doorState.route (held requests that can go on), workPool.done (operations that the store has finished).
+// doorState.route (held requests that can go on), Request.elsewhere (requests for another owner),
+// workPool.done (operations that the store has finished).
 //
 // A node that does not own the volume forwards requests to the owner, with the epoch in which it
 // accepted them. While no owner is known it holds them for a bounded time.

@@ -19,12 +19,12 @@ func (o *ownerState) lone(w *work, local vol.Seq) bool {
 // flushFirst calls then when everything sequenced before is durable on every replica that counts; r is
 // a read or a flush that must reflect stable storage. For this it puts a mark into the stream: an
 // operation that changes nothing, but is durable itself and so makes everything before it durable (W3,
-// W4). elsewhere is called as by submitHere.
-func (v *Volume) flushFirst(r *Request, elsewhere func(), then func()) {
+// W4).
+func (v *Volume) flushFirst(r *Request, then func()) {
 	v.mu.Lock()
 	if !v.serves() {
 		v.mu.Unlock()
-		elsewhere()
+		r.elsewhere(r)
 		return
 	}
 	if !v.owner.unflushed() {

@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"time"
@@ -17,7 +18,6 @@ func (v *Volume) redirect(r *Request) { v.redirectAfter(r, nil) }
 // redirectAfter is redirect for a request that may have waited for its turn on a link.
 func (v *Volume) redirectAfter(r *Request, turn *link.Link) {
 	n := v.node
-	now := n.now()
 	v.mu.Lock()
 	if v.gone != nil {
 		err := v.gone
@@ -38,7 +38,7 @@ func (v *Volume) redirectAfter(r *Request, turn *link.Link) {
 		}
 		return
 	}
-	v.holdLocked(r, now, false)
+	v.holdLocked(r, n.now(), false)
 	v.mu.Unlock()
 }
 
@@ -112,14 +112,13 @@ func (n *Node) forward(v *Volume, l *link.Link, epoch vol.Epoch, r *Request, pat
 		l.QueueExpress(out)
 		return false
 	}
-	if _, ok := r.Scratch.(Instant); !ok {
-		r.Scratch = n.now().After(n.timing.Drop)
-	}
+	until := n.now().After(n.timing.Drop)
+	r.expires = cmp.Or(r.expires, until)
 	at := len(out)
 	out = wire.AppendForward(wire.Begin(out), &b)
 	metaLen := len(out) - at - wire.HeaderLen
 	out = append(out, data...)
-	id := n.forwards.add(forwarded{v, r, l, n.now().After(n.timing.Drop)})
+	id := n.forwards.add(forwarded{v, r, l, until})
 	h := wire.Header{Type: wire.Forward, Volume: uint64(v.id), Epoch: uint64(epoch), Seq: id}
 	out = wire.End(out, at, h, metaLen)
 	gone := abandoned != nil && abandoned.Load() // perhaps just before it was added to the table

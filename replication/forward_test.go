@@ -37,3 +37,34 @@ func TestForwardWithoutAnswer(t *testing.T) {
 		}
 	}
 }
+
+// TestRequestUsedAgain (Z5): the device server uses a request for one command after the other. Each command may wait
+// for an owner as long as the first.
+func TestRequestUsedAgain(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	a, c := b.start(1), b.start(2)
+	b.createAs(1, 1<<20, 2)
+	b.inSync(1, 2)
+	done := make(chan error, 1)
+	r := &Request{Op: OpWrite, Len: blockSize, Data: pattern(1, blockSize), Done: func(r *Request) { done <- r.Err }}
+	a.Volume(1).Submit(r)
+	a.Kick()
+	if err := <-done; err != nil {
+		t.Fatal(err)
+	}
+	r.expires -= Instant(2 * a.timing.Drop) // so much time passes
+
+	b.court.reach(1, false) // nobody takes over for now
+	b.stop(2, c)
+	eventually(t, "the link ends", func() bool { return a.linkTo(2) == nil })
+	a.Volume(1).Submit(r)
+	for range 2 {
+		last := a.start.ticked.Load()
+		eventually(t, "a tick", func() bool { return a.start.ticked.Load() != last })
+	}
+	b.court.reach(1, true)
+	if err := <-done; err != nil {
+		t.Error(err)
+	}
+}

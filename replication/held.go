@@ -18,13 +18,11 @@ func (v *Volume) holdLocked(r *Request, now Instant, moved bool) {
 		return
 	}
 	ownData(r)
-	until, ok := r.Scratch.(Instant)
-	if !ok {
-		until = now.After(v.node.timing.Drop)
+	if r.expires == 0 {
+		r.expires = now.After(v.node.timing.Drop)
 		if v.g.Role() == Candidate || v.g.Role() == Activating || v.g.Role() == Active {
-			until = now.After(v.node.timing.Hold)
+			r.expires = now.After(v.node.timing.Hold)
 		}
-		r.Scratch = until
 	}
 	if len(v.door.held) >= maxHeld {
 		v.node.spawn(func() {
@@ -33,8 +31,7 @@ func (v *Volume) holdLocked(r *Request, now Instant, moved bool) {
 		})
 		return
 	}
-	v.door.held = append(v.door.held, heldRequest{r: r, until: until, moved: moved, state: r.State,
-		epoch: v.g.Record().Epoch})
+	v.door.held = append(v.door.held, heldRequest{r: r, moved: moved, state: r.State, epoch: v.g.Record().Epoch})
 }
 
 // heldBatch is how many held requests one goroutine continues. Reducing all of them may take seconds of

@@ -47,8 +47,8 @@ type performer interface {
 type messenger interface {
 	// sendQueued sends what is queued for other nodes, and the beacons that doubts wait for.
 	sendQueued()
-	// answer completes a request with err, or calls elsewhere if another node has to execute it.
-	answer(r *Request, err error, elsewhere func())
+	// answer completes a request with err, or passes it on if another node has to execute it.
+	answer(r *Request, err error)
 	// sendAnswers sends the answers of a batch of completed requests.
 	sendAnswers()
 }

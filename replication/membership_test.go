@@ -45,7 +45,7 @@ func (x *lonely) sendQueued() {}
 
 func (x *lonely) sendAnswers() {}
 
-func (x *lonely) answer(r *Request, err error, _ func()) { endRequest(r, err) }
+func (x *lonely) answer(r *Request, err error) { endRequest(r, err) }
 
 // TestDoubt (R3): a strict read is answered after a grant of a beacon that was made after the read, and not after any
 // earlier one.

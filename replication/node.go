@@ -205,11 +205,10 @@ func (n *Node) freeRoom() uint64 {
 	return uint64(max(r.Usable-r.Live-r.Kept, 0))
 }
 
-// answer completes a request that got no number with err. For errElsewhere it calls elsewhere, which
-// passes the request on to the owner.
-func (n *Node) answer(r *Request, err error, elsewhere func()) {
+// answer completes a request that got no number with err. For errElsewhere it passes the request on.
+func (n *Node) answer(r *Request, err error) {
 	if errors.Is(err, errElsewhere) {
-		elsewhere()
+		r.elsewhere(r)
 	} else {
 		n.fail(r, err)
 	}

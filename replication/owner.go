@@ -114,9 +114,9 @@ func (v *Volume) durable(list []*work) []*work {
 	return list
 }
 
-// acknowledged handles a replica's cumulative acknowledgement (W3).
-func (v *Volume) acknowledged(peer NodeID, epoch vol.Epoch, seq vol.Seq) {
-	var list []*work
+// acknowledged handles a replica's cumulative acknowledgement (W3). It appends the operations that retire to list,
+// for the caller to finish.
+func (v *Volume) acknowledged(peer NodeID, epoch vol.Epoch, seq vol.Seq, list []*work) []*work {
 	v.mu.Lock()
 	// A replica that has promised a later epoch follows another owner: its numbers count that owner's
 	// operations (W2).
@@ -124,10 +124,10 @@ func (v *Volume) acknowledged(peer NodeID, epoch vol.Epoch, seq vol.Seq) {
 		seq < v.next {
 		f.acked = seq
 		v.g.Progressed(v.node.now(), peer)
-		list = v.retireLocked(nil)
+		list = v.retireLocked(list)
 	}
 	v.mu.Unlock()
-	v.node.finish(list)
+	return list
 }
 
 // retire is retireLocked for callers outside a batch. It starts the commit of waiting writes that get their number.

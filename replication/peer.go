@@ -20,9 +20,12 @@ import (
 type dialer struct {
 	*peer
 	node   *Node
-	refuse bool            // an event about incompatible versions was raised
-	wasUp  bool            // a link was up since the last refused connection
-	heard  wire.BeaconBody // used by the goroutine that reads the link
+	refuse bool // an event about incompatible versions was raised
+	wasUp  bool // a link was up since the last refused connection
+
+	// Scratch of the goroutine that reads the link.
+	heard   wire.BeaconBody
+	retired []*work
 }
 
 // run keeps a link to the peer up. A refused connection hints that the peer's process has ended, but
@@ -248,7 +251,9 @@ func (p *dialer) handle(l *link.Link, h wire.Header, meta, data []byte) error {
 	switch h.Type {
 	case wire.Ack:
 		if v := n.Volume(vol.ID(h.Volume)); v != nil {
-			v.acknowledged(p.id, vol.Epoch(h.Epoch), vol.Seq(h.Seq))
+			p.retired = v.acknowledged(p.id, vol.Epoch(h.Epoch), vol.Seq(h.Seq), p.retired[:0])
+			n.finish(p.retired)
+			clear(p.retired)
 		}
 	case wire.BeaconAck:
 		return p.granted(l, meta)

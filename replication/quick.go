@@ -12,9 +12,9 @@ var quickBuffers = sync.Pool{New: func() any { return new([quickBytes]byte) }}
 
 // quick executes a small read-modify-write operation as an ordinary write on the calling goroutine, and
 // returns true if it did. It needs a free range and the old content in memory, which is usual for
-// locks, heartbeats and journals, so many of these share one commit. On false nothing has happened;
-// elsewhere is called as by submitHere. The range is locked from the read to the commit (C1).
-func (v *Volume) quick(r *Request, elsewhere func()) bool {
+// locks, heartbeats and journals, so many of these share one commit. On false nothing has happened.
+// The range is locked from the read to the commit (C1).
+func (v *Volume) quick(r *Request) bool {
 	switch r.Op {
 	case OpCompareAndWrite, OpWrite, OpOrWrite:
 	default:
@@ -77,7 +77,7 @@ func (v *Volume) quick(r *Request, elsewhere func()) bool {
 		v.mu.Unlock()
 		w.req = nil
 		v.dropQuick(w)
-		elsewhere()
+		r.elsewhere(r)
 		return true
 	}
 	v.sequence(w)

@@ -26,7 +26,7 @@ func (v *Volume) fetchWarm(off uint64, dst []byte) bool {
 }
 
 // readWarm is TryRead for reads that other nodes have to confirm. On false nothing has happened.
-func (v *Volume) readWarm(r *Request, elsewhere func()) bool {
+func (v *Volume) readWarm(r *Request) bool {
 	term := v.reignNow()
 	if !v.fetchWarm(r.Off, r.Data) {
 		return false
@@ -37,13 +37,13 @@ func (v *Volume) readWarm(r *Request, elsewhere func()) bool {
 	if err != nil {
 		return false
 	}
-	v.vouch(term, r, elsewhere)
+	v.vouch(term, r)
 	return true
 }
 
 // readSlow reads with I/O, under a shared lock: writes in flight on the range commit first, later ones
 // wait (R2).
-func (v *Volume) readSlow(r *Request, elsewhere func()) {
+func (v *Volume) readSlow(r *Request) {
 	h := &hold{start: vol.BlockNo(r.Off / blockSize), end: vol.BlockNo((r.Off + r.Len + blockSize - 1) / blockSize)}
 	if v.owner.sample.read.Load() && v.owner.sample.read.CompareAndSwap(true, false) {
 		defer v.node.sampled(&v.node.throttle.read, v.node.now(), ordinary)
@@ -58,10 +58,10 @@ func (v *Volume) readSlow(r *Request, elsewhere func()) {
 		v.unlockRange(h)
 	}
 	if err == nil {
-		v.vouch(h.term, r, elsewhere) // R1, R3
+		v.vouch(h.term, r) // R1, R3
 		v.node.sendQueued()
 	} else {
-		v.node.answer(r, err, elsewhere)
+		v.node.answer(r, err)
 	}
 	v.node.sendAnswers()
 }

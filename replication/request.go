@@ -126,8 +126,9 @@ type Request struct {
 	// After a batch of Done calls the caller calls the flush hook once (see Volume).
 	Done func(*Request)
 
-	// Scratch belongs to the volume while it has the request.
-	Scratch any
+	// elsewhere takes the request if this node turns out not to be the owner, before anything took effect.
+	elsewhere func(*Request)
+	expires   Instant // from then on it waits for no owner (Z5); 0: it was neither held nor forwarded yet
 
 	kept *[]byte // the buffer of Data, if that is a copy of borrowed data
 
@@ -223,7 +224,6 @@ func translate(err error) error {
 func endRequest(r *Request, err error) {
 	dropData(r)
 	r.Err = err
-	r.Scratch = nil
 	r.Done(r)
 }
 

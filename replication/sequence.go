@@ -9,17 +9,14 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// enqueue locks w's range and sequences w, now or when the range is free.
-func (v *Volume) enqueue(w *work, elsewhere func()) {
-	n := v.node
+// enqueue locks w's range and sequences w, now or when the range is free. If this node may not execute w, it returns
+// false, and w stays with the caller.
+func (v *Volume) enqueue(w *work) bool {
 	w.hold = hold{start: w.op.Start, end: w.op.Start + vol.BlockNo(w.op.Count), exclusive: true, work: w}
 	v.mu.Lock()
 	if !v.serves() || w.ask.tooOld(v.node.now) || v.astray(w.ask) {
 		v.mu.Unlock()
-		n.unpin(w)
-		n.works.put(w)
-		elsewhere()
-		return
+		return false
 	}
 	if o := &v.owner; o.flight.longBytes(w) > 0 && (v.locks.postponed > 0 || o.flight.flooded() ||
 		o.backlogged(v.next) != nil) {
@@ -30,7 +27,8 @@ func (v *Volume) enqueue(w *work, elsewhere func()) {
 	}
 	refused := v.dropRefused(nil)
 	v.mu.Unlock()
-	n.finish(refused)
+	v.node.finish(refused)
+	return true
 }
 
 // admit lets postponed writes go on as far as there is room (L7). Retiring writes make room, or else a goroutine waits

@@ -40,7 +40,7 @@ func (n *Node) serveForward(l *link.Link, h wire.Header, meta, data []byte) erro
 	r := &done.req
 	*r = Request{
 		Op: RequestOp(b.Op), FUA: b.FUA, Atomic: b.Atomic, Off: b.Off, Len: b.Len, Data: data, Done: fn,
-		State: b.State, Source: vol.ID(b.Source), SourceOff: b.SourceOff,
+		State: b.State, Source: vol.ID(b.Source), SourceOff: b.SourceOff, elsewhere: refuseServed,
 		Abandoned: l.Over(), // once there is another link its initiator may be told to repeat it (Z1)
 	}
 	if b.Stated {
@@ -69,12 +69,8 @@ func (n *Node) serveForward(l *link.Link, h wire.Header, meta, data []byte) erro
 	r.served, r.by, r.term, r.until = true, l, v.term, Instant(b.Stamp).After(n.timing.Fresh)
 	v.mu.Unlock()
 	current = current && !r.tooOld(v.node.now)
-	refuse := func() {
-		r.Err = ErrBusy
-		done.done(r)
-	}
-	if !current { // Z2: accepted in another reign; the sender has to decide again
-		refuse()
+	if !current { // Z2: accepted in another reign
+		refuseServed(r)
 		return nil
 	}
 	if r.Op == OpRead && v.TryRead(r.Off, r.Data) {
@@ -86,9 +82,12 @@ func (n *Node) serveForward(l *link.Link, h wire.Header, meta, data []byte) erro
 			return nil
 		}
 	}
-	v.submitHere(r, refuse)
+	v.submitHere(r)
 	return nil
 }
+
+// refuseServed is Request.elsewhere of a forwarded request: the sender has to decide again.
+func refuseServed(r *Request) { endRequest(r, ErrBusy) }
 
 // prepare gives a request from the wire its own memory, because data is valid only until serveForward
 // returns. It returns false for an invalid request.

@@ -88,9 +88,9 @@ func (s *orderedState) tellDoors(from, id StateID, value []byte) (wait func()) {
 
 // read answers r with the ordered state. The read is linearizable: a value is in force only once it has
 // committed, and the node confirms after taking the value that it still owned the volume (R1, R3).
-func (s *orderedState) read(r *Request, elsewhere func()) {
+func (s *orderedState) read(r *Request) {
 	term := s.member.reignNow()
 	x := s.known.Load()
 	r.State, r.Value = x.id, x.value
-	s.member.vouch(term, r, elsewhere)
+	s.member.vouch(term, r)
 }

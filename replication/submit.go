@@ -13,7 +13,8 @@ func (v *Volume) SubmitSince(r *Request, dropped uint64) {
 	if !r.valid(v.size.Load()) {
 		panic("REQUEST: checked by the device server") // a bug of ours: the request could write beyond the volume
 	}
-	r.drops, r.served, r.refusal, r.begun = dropped, false, nil, false
+	r.drops, r.served, r.refusal, r.begun, r.expires = dropped, false, nil, false, 0
+	r.elsewhere = v.door.redirect
 	v.route(r)
 }
 
@@ -23,41 +24,41 @@ func (v *Volume) route(r *Request) {
 		v.redirect(r)
 		return
 	}
-	v.submitHere(r, func() { v.redirect(r) })
+	v.submitHere(r)
 }
 
 // submitHere executes r on this node, the owner. If the node turns out not to be the owner, before
-// anything took effect, it calls elsewhere instead.
-func (v *Volume) submitHere(r *Request, elsewhere func()) {
+// anything took effect, it calls r.elsewhere instead.
+func (v *Volume) submitHere(r *Request) {
 	switch {
 	case r.Op == OpReadState:
-		v.state.read(r, elsewhere)
+		v.state.read(r)
 	case r.Op == OpState:
-		v.node.spawn(func() { v.slow(r, elsewhere) })
+		v.node.spawn(func() { v.slow(r) })
 	case r.Op == OpFlush:
 		// With the durable policy an acknowledged write is stable already (W5). A request without
 		// effect counts as ordered before a change of the state that is under way.
-		v.flushFirst(r, elsewhere, func() { v.vouch(v.reignNow(), r, elsewhere) })
+		v.flushFirst(r, func() { v.vouch(v.reignNow(), r) })
 	case r.Len == 0:
-		v.vouch(v.reignNow(), r, elsewhere)
+		v.vouch(v.reignNow(), r)
 	case r.FUA && r.Op == OpRead:
-		v.flushFirst(r, elsewhere, func() { v.node.spawn(func() { v.readSlow(r, elsewhere) }) })
-	case r.Op == OpRead && v.policy.asks(v.lease.Load()) && v.readWarm(r, elsewhere):
+		v.flushFirst(r, func() { v.node.spawn(func() { v.readSlow(r) }) })
+	case r.Op == OpRead && v.policy.asks(v.lease.Load()) && v.readWarm(r):
 	case r.Op == OpRead || r.Op == OpExtents:
-		v.node.spawn(func() { v.readSlow(r, elsewhere) })
+		v.node.spawn(func() { v.readSlow(r) })
 	case r.Op == OpWrite && r.Off%blockSize == 0 && r.Len%blockSize == 0 && !v.mayBeStray(r):
-		v.writer.blocks(r, elsewhere)
-	case v.quick(r, elsewhere):
+		v.writer.blocks(r)
+	case v.quick(r):
 	default:
 		ownData(r)
-		v.node.spawn(func() { v.slow(r, elsewhere) })
+		v.node.spawn(func() { v.slow(r) })
 	}
 }
 
 // slow executes requests that read before they write, or that need more than one range, under the range
 // lock: writes that cover blocks partly, unmaps with partial blocks at their ends, WRITE SAME, COMPARE
 // AND WRITE (C1), ORWRITE, clones (C4) and changes of the state (C2).
-func (v *Volume) slow(r *Request, elsewhere func()) {
+func (v *Volume) slow(r *Request) {
 	var err error
 	switch r.Op {
 	case OpState:
@@ -67,6 +68,6 @@ func (v *Volume) slow(r *Request, elsewhere func()) {
 	default:
 		err = v.writer.modify(r, &v.owner.mender)
 	}
-	v.node.answer(r, err, elsewhere)
+	v.node.answer(r, err)
 	v.node.sendAnswers()
 }

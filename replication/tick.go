@@ -90,7 +90,7 @@ func (v *Volume) tick(now Instant) {
 		g.Tick(now)
 		keep := v.door.held[:0]
 		for _, h := range v.door.held {
-			if now >= h.until {
+			if now >= h.r.expires {
 				expired = append(expired, h.r)
 			} else {
 				keep = append(keep, h)

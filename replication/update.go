@@ -89,7 +89,7 @@ func newVolume(n *Node, rec Record) *Volume {
 	v.missed.room, v.missed.noted = &n.missedRoom, n.notes.book != nil
 	v.copy.filling.site, v.copy.filling.of, v.copy.filling.fallbacks = s, v, &v.copy.fallbacks
 	v.copy.filling.missed, v.copy.filling.aside = &v.missed, aside{v}
-	v.door.route = v.route
+	v.door.route, v.door.redirect = v.route, v.redirect
 	v.owner.mender = mender{site: s, of: v, aside: aside{v}, policy: &v.policy, reducers: &n.reducers}
 	v.owner.givenUp.site, v.owner.flight.flood = s, &n.works.flood
 	v.owner.retiredAt = reign.Never

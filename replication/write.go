@@ -43,8 +43,8 @@ type workshop interface {
 type sequencing interface {
 	lock(h *hold, r *Request, done <-chan struct{}) error
 	unlockRange(h *hold)
-	// enqueue sequences an operation when its range is free.
-	enqueue(w *work, elsewhere func())
+	// enqueue sequences an operation when its range is free. On false this node may not, and nothing has happened.
+	enqueue(w *work) bool
 	// execute sequences an operation inside a locked range and returns when it has committed.
 	execute(w *work, h *hold) (vol.OpID, error)
 	// vouched returns nil if data read in the given term is current (R1, R3).
@@ -53,10 +53,10 @@ type sequencing interface {
 
 // blocks is the write path: reduce, lock, sequence. It does not block, and a write of one part
 // allocates nothing.
-func (x *writer) blocks(r *Request, elsewhere func()) {
+func (x *writer) blocks(r *Request) {
 	switch {
 	case len(r.Data) <= partBytes:
-		x.part(r.Off, r.Data, r, r, nil, elsewhere)
+		x.part(r.Off, r.Data, r, r, nil)
 		return
 	case r.Atomic && len(r.Data) > x.node.wholeMax():
 		endRequest(r, ErrNoSpace)
@@ -64,14 +64,14 @@ func (x *writer) blocks(r *Request, elsewhere func()) {
 	case r.Atomic: // one operation of the log, so it takes effect as a whole or not at all
 		ownData(r)
 		x.node.spawn(func() { // reduction takes some 5 ms of CPU time per MiB
-			x.part(r.Off, r.Data, r, r, nil, elsewhere)
+			x.part(r.Off, r.Data, r, r, nil)
 			x.node.Kick()
 			x.node.sendAnswers()
 		})
 		return
 	}
 	ownData(r) // another attempt may begin after Submit has returned
-	whole := &parts{r: r, elsewhere: elsewhere}
+	whole := &parts{r: r}
 	count := (len(r.Data) + partBytes - 1) / partBytes
 	size := (len(r.Data)/count + blockSize - 1) &^ (blockSize - 1) // so that all parts have about the same length
 	whole.left.Store(int32((len(r.Data) + size - 1) / size))
@@ -81,7 +81,7 @@ func (x *writer) blocks(r *Request, elsewhere func()) {
 	for data := r.Data; len(data) > 0; {
 		part, at := data[:min(len(data), size)], off
 		n.spawn(func() {
-			x.part(at, part, r, nil, whole.done, func() { whole.done(errElsewhere) })
+			x.part(at, part, r, nil, whole.done)
 			n.Kick()
 			n.sendAnswers()
 		})
@@ -94,11 +94,10 @@ func (x *writer) blocks(r *Request, elsewhere func()) {
 // write may still be repeated on another node, as the initiator would do: every 4 KiB block gets only
 // the request's own data.
 type parts struct {
-	r         *Request
-	left      atomic.Int32
-	good      atomic.Bool // a part has taken effect
-	err       atomic.Pointer[error]
-	elsewhere func()
+	r    *Request
+	left atomic.Int32
+	good atomic.Bool // a part has taken effect
+	err  atomic.Pointer[error]
 }
 
 func (p *parts) done(err error) {
@@ -117,7 +116,7 @@ func (p *parts) done(err error) {
 	case p.r.refusal != nil && p.r.refusal != errMoved && p.r.begun:
 		endRequest(p.r, ErrUnavailable) // a refusal would mean that nothing took effect, but a part did
 	case errors.Is(*e, errElsewhere):
-		p.elsewhere()
+		p.r.elsewhere(p.r)
 	default:
 		endRequest(p.r, translate(*e))
 	}
@@ -125,7 +124,7 @@ func (p *parts) done(err error) {
 
 // part writes whole blocks that fit one operation, and completes r or calls then. ask is the request
 // that the blocks are part of.
-func (x *writer) part(off uint64, data []byte, ask, r *Request, then func(error), elsewhere func()) {
+func (x *writer) part(off uint64, data []byte, ask, r *Request, then func(error)) {
 	n := x.node
 	w := x.works.get(len(data) + blockSize)
 	if w == nil {
@@ -136,20 +135,29 @@ func (x *writer) part(off uint64, data []byte, ask, r *Request, then func(error)
 	n.reduce(w, start, data, x.policy.shares(), x.policy.compress.Load())
 	w.warm(x.copy.Load(), data)
 	w.ask, w.req, w.then = ask, r, then
-	if !x.space.hasRoom(w) {
-		n.unpin(w)
-		x.works.put(w)
-		finishPart(r, then, ErrNoSpace)
+	var err error
+	switch {
+	case !x.space.hasRoom(w):
+		err = ErrNoSpace
+	case !x.of.enqueue(w):
+		err = errElsewhere
+	default:
 		return
 	}
-	x.of.enqueue(w, elsewhere)
+	n.unpin(w)
+	x.works.put(w)
+	finishPart(r, then, err)
 }
 
+// finishPart ends a part that got no number.
 func finishPart(r *Request, then func(error), err error) {
-	if r != nil {
-		endRequest(r, err)
-	} else {
+	switch {
+	case r == nil:
 		then(err)
+	case err == errElsewhere:
+		r.elsewhere(r)
+	default:
+		endRequest(r, err)
 	}
 }
 

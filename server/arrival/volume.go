@@ -88,7 +88,6 @@ func (v *Volume) Submit(r *replication.Request) {
 // read reads from the volume below, and again when what was missing has come.
 func (v *Volume) read(r *replication.Request, w *wait) {
 	again := *r
-	again.Scratch = nil
 	if r.Recheck != nil {
 		again.Recheck = func(x *replication.Request) error { // the device server finds its task by the address of r
 			err := r.Recheck(r)
@@ -98,7 +97,7 @@ func (v *Volume) read(r *replication.Request, w *wait) {
 	}
 	again.Done = func(x *replication.Request) {
 		if x.Err != nil || !v.mark.in(r.Off, r.Data) || w.fill(&v.mark, r.Off, r.Data) {
-			r.Err, r.Bad, r.State, r.Scratch = x.Err, x.Bad, x.State, nil
+			r.Err, r.Bad, r.State = x.Err, x.Bad, x.State
 			r.Done(r)
 			return
 		}
@@ -115,7 +114,7 @@ func (v *Volume) read(r *replication.Request, w *wait) {
 }
 
 func (v *Volume) fail(r *replication.Request, bad uint64, err error) {
-	r.Err, r.Bad, r.Scratch = err, bad, nil
+	r.Err, r.Bad = err, bad
 	r.Done(r)
 	v.node.Send()
 }

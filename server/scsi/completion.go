@@ -14,7 +14,6 @@ func (t *Task) submit(op RequestOp, off, length uint64, data []byte) {
 	r.Miscompare = 0
 	r.Bad = 0
 	r.Atomic = t.state.cmd.atomic
-	r.Scratch = nil
 	r.Done = requestDone
 	t.state.unit.Volume.Submit(r)
 }
