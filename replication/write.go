@@ -43,7 +43,8 @@ type workshop interface {
 type sequencing interface {
 	lock(h *hold, r *Request, done <-chan struct{}) error
 	unlockRange(h *hold)
-	// enqueue sequences an operation when its range is free. On false this node may not, and nothing has happened.
+	// enqueue sequences an operation when its range is free. It returns false, without effect, if this node may not
+	// execute the operation.
 	enqueue(w *work) bool
 	// execute sequences an operation inside a locked range and returns when it has committed.
 	execute(w *work, h *hold) (vol.OpID, error)
