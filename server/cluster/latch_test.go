@@ -4,6 +4,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 
@@ -83,26 +84,61 @@ func TestFarewell(t *testing.T) {
 // TestLeadersDiskHangs: the others elect a leader and go on. The member follows again when its disk answers.
 func TestLeadersDiskHangs(t *testing.T) {
 	t.Parallel()
-	l, a, b, _ := full(t)
-	var hangs atomic.Bool
-	answers := make(chan struct{})
-	l.fault = func(_, what string) error {
-		if hangs.Load() && strings.HasPrefix(what, "write") {
-			<-answers
-		}
-		return nil
-	}
-	l.crash("a")
-	a = l.open("a", a.cfg)
-	l.ready(a)
+	l, _, b, _ := full(t)
+	hangs, answers := l.reopenHanging("a")
+	a := l.members["a"]
 	l.makeLeader(a)
-	hangs.Store(true)
+	hangs()
 	if err := b.AddEvent(testContext(t), Info, "x", "y"); err != nil || !a.Stalled() {
 		t.Errorf("stalled %v: %v", a.Stalled(), err)
 	}
-	close(answers)
+	answers()
 	l.agree()
 	if a.Stalled() {
 		t.Error("the disk answers, and counts as stalled")
 	}
+}
+
+// TestSuccessorsDiskHangs (Q1): a witness that leads passes over the data node whose disk hangs. That node lacks only
+// a few entries, but raft would take no command while it tries to hand over to it.
+func TestSuccessorsDiskHangs(t *testing.T) {
+	t.Parallel()
+	l, _, b, w := full(t)
+	hangs, answers := l.reopenHanging("a")
+	a := l.members["a"]
+	l.makeLeader(b)
+	l.agree()
+	hangs()
+	if err := b.AddEvent(testContext(t), Info, "x", "y"); err != nil {
+		t.Fatal(err)
+	}
+	if b.caughtUp(testContext(t), a.Self()) {
+		t.Error("a node that cannot store the newest entry may lead")
+	}
+	term := b.raft.CurrentTerm()
+	eventually(t, "the witness takes the lead", func() bool {
+		_ = b.transfer(w.Self())
+		return b.raft.CurrentTerm() > term
+	})
+	eventually(t, "the other data node leads", func() bool { return b.raft.State() == raft.Leader })
+	answers()
+	l.agree()
+}
+
+// reopenHanging starts a member anew. The writes of its raft store hang between the calls of hangs and answers.
+func (l *lab) reopenHanging(name string) (hangs, answers func()) {
+	var hanging atomic.Bool
+	over := make(chan struct{})
+	l.fault = func(_, what string) error {
+		if hanging.Load() && strings.HasPrefix(what, "write") {
+			<-over
+		}
+		return nil
+	}
+	cfg := l.members[name].cfg
+	l.crash(name)
+	l.ready(l.open(name, cfg))
+	answers = sync.OnceFunc(func() { close(over) })
+	l.t.Cleanup(answers)
+	return func() { hanging.Store(true) }, answers
 }

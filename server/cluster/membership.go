@@ -17,8 +17,6 @@ const (
 	governEvery = 250 * time.Millisecond
 	// changeMax bounds the wait until raft takes a change of its configuration.
 	changeMax = 2 * time.Second
-	// behindMax is how many entries a node may lack and still get a vote.
-	behindMax = 16
 )
 
 // stepKind is one change of the raft configuration.
@@ -238,10 +236,11 @@ func (c *Cluster) takeStep(ctx context.Context) bool {
 		return false
 	}
 	// A change seems due, so a round through the quorum is worth its cost: it proves that the list of members is the
-	// newest.
+	// newest. It also adds an entry to the log, which shows whose disks work now.
 	if _, err := c.readIndexHere(ctx); err != nil {
 		return false
 	}
+	clear(asked)
 	now = c.State()
 	nodes := c.members(now)
 	st := nextStep(nodes, &now.Settings, servers, c.id.Node, ready)
@@ -289,13 +288,24 @@ func (c *Cluster) addressFor(nodes []*Node, id replication.NodeID) raft.ServerAd
 	return ""
 }
 
-// caughtUp says whether a node answers and has applied nearly all that this leader has committed.
+// caughtUp says whether a node answers, and applies within pingMax all that this leader has committed. Nearly all is
+// not enough: a node whose disk hangs lacks only a few entries for a long time. raft takes no command while it tries to
+// hand over to such a node, and each attempt takes seconds.
 func (c *Cluster) caughtUp(ctx context.Context, n replication.NodeID) bool {
 	ctx, cancel := context.WithTimeout(ctx, pingMax)
 	defer cancel()
-	commit := c.raft.CommitIndex()
-	p, err := c.Ping(ctx, n)
-	return err == nil && p.Applied+behindMax >= commit
+	again := time.NewTicker(commitTimeout / 2) // a follower learns of a commit with the leader's next message
+	defer again.Stop()
+	for commit := c.raft.CommitIndex(); ; {
+		if p, err := c.Ping(ctx, n); err != nil || commit <= p.Applied {
+			return err == nil
+		}
+		select {
+		case <-again.C:
+		case <-ctx.Done():
+			return false
+		}
+	}
 }
 
 // transfer gives leadership to a voter. The caller has called begin.
