@@ -42,9 +42,10 @@ type leafAt struct {
 type fresh struct {
 	bid  BID
 	addr format.Addr
-	warm bool
-	// plain is the block's content if it should enter the cache.
-	plain []byte
+	warm bool // it will enter the cache
+	// Where a short write of a host puts the block; volume is nil for other operations.
+	volume *Volume
+	place  uint64
 	*dedup.Block
 }
 

@@ -137,16 +137,6 @@ func BenchmarkRead(b *testing.B) {
 	}
 }
 
-// BenchmarkWanted is what a 4 KiB write pays to learn whether its content belongs in the cache.
-func BenchmarkWanted(b *testing.B) {
-	_, v := benchStore(b)
-	wanted := make([]bool, 1)
-	b.ReportAllocs()
-	for i := 0; b.Loop(); i++ {
-		v.Wanted(vol.BlockNo(i*7919%1000), wanted)
-	}
-}
-
 // BenchmarkStream is a reader that goes through a volume in order, with so many commands
 // in flight, with and without reading ahead. The blocks are not in the cache before.
 func BenchmarkStream(b *testing.B) {

@@ -230,8 +230,8 @@ func (s *Store) stageBlocks(v *Volume, op *Op, at []byte) error {
 				return err
 			}
 			f := fresh{bid: bid, Block: blk, warm: op.Warm}
-			if i < len(op.Plain) {
-				f.plain = op.Plain[i]
+			if op.Kind == OpWrite && len(op.Blocks) <= warmMost {
+				f.volume, f.place = v, uint64(op.Start)+uint64(i)
 			}
 			b.add(f)
 			if !dedup.IsLost(blk.Encoding, len(blk.Data)) {

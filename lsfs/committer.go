@@ -3,8 +3,6 @@ package lsfs
 import (
 	"context"
 	"fmt"
-
-	"github.com/twinsan/twinsan/dedup"
 )
 
 // Kick starts the commit of what was appended. If no commit is running, at most two short operations wait, and there is
@@ -184,8 +182,9 @@ func (s *Store) runBatch(refuse bool) {
 			if b.several() {
 				s.foreseeApply(b)
 			}
+			b.chooseWarm(&s.state)
 			if err = s.applyBatch(); err == nil {
-				s.warm()
+				s.stats.warmBlocks.Add(b.warm(s.l1))
 			}
 		}
 		s.charge(int64(b.end)+b.bytes, max(s.pg.DirtyPages()-dirty, 0))
@@ -236,22 +235,6 @@ func (s *Store) cutInside(done uint64) error {
 		cut()
 	}
 	return s.ckpt.relieve(cut)
-}
-
-// warm puts those new blocks into the cache that will be read soon.
-func (s *Store) warm() {
-	b := &s.batch
-	for i := range b.fresh {
-		f := &b.fresh[i]
-		plain := f.plain
-		if plain == nil && f.warm && dedup.Decode(b.plain[:], f.Encoding, f.Data) == nil {
-			plain = b.plain[:]
-		}
-		if plain != nil {
-			s.l1.PutUnread(uint64(f.bid), plain)
-			s.stats.warmBlocks.Add(1)
-		}
-	}
 }
 
 func (s *Store) reapAll(bids []BID) {

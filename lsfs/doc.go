@@ -46,6 +46,7 @@
 //	queue.go committer.go        queued operations and tasks, and the role that commits them
 //	gather.go take.go            how long a commit waits for more operations; which ones share it
 //	batch.go commit.go task.go movetask.go snapshotrecord.go  how they become a commit
+//	warm.go                      which written blocks enter the cache
 //	checkpoint.go backlog.go load.go replay.go stored.go  how the state gets to a device and back
 //	checkpointloop.go discard.go  when a checkpoint is taken unasked; discards between checkpoints
 //	fault.go foresee.go ways.go  reading many pages before they are needed; asking for their memory

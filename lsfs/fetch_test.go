@@ -3,7 +3,6 @@ package lsfs
 import (
 	"bytes"
 	"context"
-	"slices"
 	"sync"
 	"testing"
 
@@ -194,44 +193,6 @@ func TestReadAhead(t *testing.T) {
 	if n := s.Stats().AheadBlocks; n > 200 {
 		t.Errorf("%d blocks were read ahead of reads at random", n)
 	}
-	mustClose(t, s)
-}
-
-// TestOverwrittenInCache: Wanted tells which blocks of a write replace blocks that were read. If
-// the write brings the plain content of these, it enters the cache.
-func TestOverwrittenInCache(t *testing.T) {
-	r := newRig(t, 1, 16<<20)
-	s := r.start()
-	v := mustCreate(t, s, 1, 64)
-	c := newClient(t, s)
-	buf := make([]byte, dedup.BlockSize)
-	content := [][]byte{pattern(1), noise(2), pattern(3)} // compressed and as it is
-	c.must(c.write(1, 1, 0, bytes.Join(content, nil)))
-	wanted := make([]bool, 4)
-	if v.Wanted(0, wanted) {
-		t.Fatalf("%v, nobody has read anything", wanted)
-	}
-	for i := range 2 {
-		if err := v.Read(context.Background(), uint64(i)*dedup.BlockSize, buf); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if !v.Wanted(0, wanted) || !slices.Equal(wanted, []bool{true, true, false, false}) {
-		t.Fatalf("%v after reads of two blocks", wanted)
-	}
-	next := [][]byte{pattern(11), noise(12), pattern(13)}
-	op := c.write(1, 2, 0, bytes.Join(next, nil))
-	op.Plain = [][]byte{next[0], op.Blocks[1].Data, nil}
-	c.must(op)
-	for i := range 3 {
-		if ok := v.TryRead(uint64(i)*dedup.BlockSize, buf); ok != (i < 2) || ok && !bytes.Equal(buf, next[i]) {
-			t.Errorf("block %d in the cache: %t", i, ok)
-		}
-	}
-	if n := s.Stats().WarmBlocks; n != 2 {
-		t.Errorf("%d blocks entered the cache when written", n)
-	}
-	mustCheck(t, s)
 	mustClose(t, s)
 }
 

@@ -81,7 +81,7 @@ type Op struct {
 	Pinned []BID
 	State  []byte
 	// Warm: hosts are likely to read the blocks of this OpWrite soon (heartbeats, locks, journals). New ones enter the
-	// cache on this node.
+	// cache on this node, even if the blocks that they replace were not read.
 	Warm bool
 
 	// Relaxed: an OpWrite or OpCopy is done when it is written and visible, before it is durable. It becomes durable
@@ -94,11 +94,6 @@ type Op struct {
 	// gets no error, and Refused is the *CorruptError.
 	Sole    bool
 	Refused error
-
-	// Plain may hold the uncompressed blocks of an OpWrite that shall enter the cache on this node, because the blocks
-	// that they replace were read there (see Volume.Wanted). It is empty, or has nil or 4096 bytes for each block. The
-	// caller must not change it before Done.
-	Plain [][]byte
 
 	Source      vol.ID // OpClone: a volume or a snapshot
 	SourceStart vol.BlockNo

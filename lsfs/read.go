@@ -65,32 +65,6 @@ func (v *Volume) tryRead(off uint64, dst []byte) bool {
 	return true
 }
 
-// Wanted marks in dst the blocks from start on whose content is in the cache because a host read it, and returns
-// whether there are any. New content of these blocks is likely to be read too (Op.Plain). Wanted neither waits nor
-// does I/O: a block that it cannot check stays unmarked.
-func (v *Volume) Wanted(start vol.BlockNo, dst []bool) (found bool) {
-	s := v.s
-	clear(dst)
-	if !s.mu.TryRLock() {
-		return false
-	}
-	defer s.mu.RUnlock()
-	for i := range dst {
-		no := uint64(start) + uint64(i)
-		data, _, missing, _ := s.pg.Lookup(v.mapTree, pages.WordShift, no)
-		if missing != 0 {
-			return found
-		}
-		if data == nil {
-			continue
-		}
-		if bid := format.Word(data, int(no)&(format.WordsPerPage-1)); bid != 0 && s.l1.Wanted(bid) {
-			dst[i], found = true, true
-		}
-	}
-	return found
-}
-
 // inside says whether n bytes at off lie in the volume or in its annex.
 func (v *Volume) inside(off uint64, n int) bool {
 	if size := v.size.Load() * dedup.BlockSize; off <= size && uint64(n) <= size-off {

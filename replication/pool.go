@@ -62,9 +62,6 @@ type Copy interface {
 	Unreadable(start vol.BlockNo, count uint32) bool
 	// AdmitClone returns true if there is room for the metadata of a clone; it does no I/O.
 	AdmitClone(start vol.BlockNo, source vol.ID, sourceStart vol.BlockNo, count uint32) bool
-	// Wanted marks the blocks whose present content was read and is in memory, and returns true if
-	// there are any. It does not block, and may miss some.
-	Wanted(start vol.BlockNo, dst []bool) bool
 	// TryRead serves from memory only; Read may do I/O. off counts bytes, in sectors.
 	TryRead(off uint64, dst []byte) bool
 	Read(ctx context.Context, off uint64, dst []byte) error

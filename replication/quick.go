@@ -60,7 +60,6 @@ func (v *Volume) quick(r *Request) bool {
 	}
 	if err == nil {
 		v.node.reduce(w, start, block, v.policy.shares(), v.policy.compress.Load())
-		w.warm(v.copy.replica.Load(), block)
 		w.op.Warm = true
 		if !v.space.hasRoom(w) {
 			err = ErrNoSpace

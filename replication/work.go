@@ -37,9 +37,7 @@ type work struct {
 	source     vol.OpID // clone: newest committed operation of its source (C4)
 	sourceNext vol.Seq  // replica, clone that has to wait: next number of the source when it came
 
-	// Scratch of reduce and warm. As their variables these would be allocated for each write.
-	fps    [dedup.GroupBlocks]dedup.Fingerprint
-	wanted [warmBlocks]bool
+	fps [dedup.GroupBlocks]dedup.Fingerprint // scratch of reduce, where a variable would be allocated for each write
 }
 
 // workClasses has the buffer sizes of the pools: n blocks may need their full length, and the encoder
@@ -123,8 +121,7 @@ func (p *workPool) put(w *work) {
 		w.body.Free()
 	}
 	clear(w.op.Blocks)
-	clear(w.op.Plain)
-	w.op.Blocks, w.op.Pinned, w.op.Plain, w.op.State = w.op.Blocks[:0], w.op.Pinned[:0], w.op.Plain[:0], nil
+	w.op.Blocks, w.op.Pinned, w.op.State = w.op.Blocks[:0], w.op.Pinned[:0], nil
 	w.op.Source, w.op.SourceStart, w.op.Snapshot = 0, 0, 0
 	w.op.Done, w.op.Warm, w.op.Relaxed, w.op.Sole, w.op.Refused = nil, false, false, false, nil
 	w.buf, w.index = w.buf[:0], w.index[:0]

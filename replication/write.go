@@ -24,7 +24,6 @@ type writer struct {
 	works  *workPool
 	policy *policy
 	space  *space
-	copy   *atomic.Pointer[copyRef]
 	of     sequencing
 }
 
@@ -134,7 +133,6 @@ func (x *writer) part(off uint64, data []byte, ask, r *Request, then func(error)
 	}
 	start := vol.BlockNo(off / blockSize)
 	n.reduce(w, start, data, x.policy.shares(), x.policy.compress.Load())
-	w.warm(x.copy.Load(), data)
 	w.ask, w.req, w.then = ask, r, then
 	var err error
 	switch {
