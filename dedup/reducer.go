@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
-	"hash/crc32"
 
 	"github.com/klauspost/compress/s2"
 	"github.com/zeebo/blake3"
@@ -23,18 +22,10 @@ const (
 
 var zeroBlock [BlockSize]byte
 
-// castagnoli is CRC-32C, which the processor computes at 30 GB/s.
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
-
 // IsZero reports whether block, of at most BlockSize bytes, holds only zeros. It stops at the first
 // difference: 3 ns for most other blocks.
 func IsZero(block []byte) bool {
 	return bytes.Equal(block, zeroBlock[:len(block)])
-}
-
-// Sum is the CRC-32C (Castagnoli) of the stored bytes of a block.
-func Sum(stored []byte) uint32 {
-	return crc32.Checksum(stored, castagnoli)
 }
 
 // Reducer makes fingerprints and stored bytes. It holds the state of the hash (12 KiB), so that

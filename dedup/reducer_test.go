@@ -76,12 +76,6 @@ func TestFingerprintIsKeyedBLAKE3(t *testing.T) {
 	}
 }
 
-func TestSumIsCRC32C(t *testing.T) {
-	if got := Sum([]byte("123456789")); got != 0xe3069283 {
-		t.Errorf("sum %08x", got)
-	}
-}
-
 func TestEncodeDecode(t *testing.T) {
 	r := NewReducer(testKey)
 	for _, c := range []struct {

@@ -3,7 +3,8 @@ package format
 import (
 	"errors"
 	"fmt"
-	"hash/crc32"
+
+	"github.com/twinsan/twinsan/dedup"
 )
 
 // ErrInvalid is wrapped by every parse error of this package.
@@ -12,13 +13,11 @@ var ErrInvalid = errors.New("invalid on disk")
 // ErrVersion is an ErrInvalid that is not the disk's fault: a newer program wrote the data.
 var ErrVersion = fmt.Errorf("%w for this program", ErrInvalid)
 
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
-
 // Checksum is the CRC32C of p.
-func Checksum(p []byte) uint32 { return crc32.Checksum(p, castagnoli) }
+func Checksum(p []byte) uint32 { return dedup.Sum(p) }
 
 // AddChecksum continues the checksum sum of earlier bytes with p.
-func AddChecksum(sum uint32, p []byte) uint32 { return crc32.Update(sum, castagnoli, p) }
+func AddChecksum(sum uint32, p []byte) uint32 { return dedup.AddSum(sum, p) }
 
 // Addr is the place of bytes in the log: segment in the upper 40 bits, offset
 // in the segment in the lower 24. Zero is no address: a commit header stands there.
