@@ -133,7 +133,7 @@ func (c *Cluster) startLoops(abstains bool) {
 // listen opens the sync address and the management address.
 func (c *Cluster) listen(ctx context.Context) (lns []net.Listener, err error) {
 	for i, address := range c.addr.Between() {
-		ln, err := new(net.ListenConfig).Listen(ctx, "tcp", address)
+		ln, err := (&net.ListenConfig{Control: Unpaced}).Listen(ctx, "tcp", address)
 		if err != nil {
 			closeAll(lns)
 			return nil, fmt.Errorf("%s address: %w", []string{"sync", "management"}[i], err)

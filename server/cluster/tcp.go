@@ -25,11 +25,12 @@ const resendAfter = 20 * time.Millisecond
 
 var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second, Count: 3}
 
+var dialer = net.Dialer{KeepAliveConfig: keepAlive, Control: Unpaced}
+
 // dialTLS connects and shakes hands until ctx ends; the deadline of ctx stays on
 // the connection.
 func dialTLS(ctx context.Context, addr string, cfg *tls.Config) (*tls.Conn, error) {
-	d := net.Dialer{KeepAliveConfig: keepAlive}
-	conn, err := d.DialContext(ctx, "tcp", addr)
+	conn, err := dialer.DialContext(ctx, "tcp", addr)
 	if err != nil {
 		return nil, err
 	}

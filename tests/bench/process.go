@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/twinsan/twinsan/server/cluster"
 )
 
 // Roles of the processes that startPart starts.
@@ -31,7 +33,7 @@ func (p *part) end() error { return errors.Join(p.Close(), p.wait()) }
 
 // startPart starts this program in a role.
 func startPart(ctx context.Context, role string, args ...string) (*part, error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := (&net.ListenConfig{Control: cluster.Unpaced}).Listen(ctx, "tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, err
 	}
@@ -69,7 +71,7 @@ func playPart(role string, args []string) error {
 	if len(args) == 0 {
 		return fmt.Errorf("part %s: no address", role)
 	}
-	c, err := net.Dial("tcp", args[0])
+	c, err := (&net.Dialer{Control: cluster.Unpaced}).Dial("tcp", args[0])
 	if err != nil {
 		return err
 	}
