@@ -81,7 +81,7 @@ const (
 // A short range is not longer than a region, so it ends in the next one at the latest. Each part of a write is short.
 const (
 	regionBlocks = 64
-	writerLists  = 256
+	writerLists  = 1024 // a search then meets about eight of 4,096 random writes
 )
 
 // rangeLock is the lock table of one volume. The volume's mutex guards everything except the filter.

@@ -48,17 +48,45 @@ var workClasses = [...]int{8 << 10, 72 << 10, 264 << 10, 1<<20 + 8<<10, 9 << 20}
 // once it is warm. The budget bounds all works together: beyond it commands are answered BUSY
 // (BOUNDED).
 type workPool struct {
-	free [len(workClasses)]struct {
-		sync.Mutex
-		list []*work
-	}
+	free   [len(workClasses)]spareWorks
 	used   atomic.Int64
 	budget int64
 	flood  flood
 	done   func(op *lsfs.Op, err error) // called when the store has finished an operation
 }
 
+// spareWorks are the unused works of one class. Some stay for good. Many hosts with long queues need thousands more,
+// which the garbage collector frees when that load is over.
+type spareWorks struct {
+	mu   sync.Mutex
+	kept []*work
+	more sync.Pool
+}
+
+// keepPerClass works of the smallest class stay, and a quarter as many of each next one.
 const keepPerClass = 512
+
+// get returns nil if there is none.
+func (s *spareWorks) get() (w *work) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if n := len(s.kept); n > 0 {
+		w, s.kept = s.kept[n-1], s.kept[:n-1]
+		return w
+	}
+	w, _ = s.more.Get().(*work)
+	return w
+}
+
+func (s *spareWorks) put(w *work, keep int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.kept) < keep {
+		s.kept = append(s.kept, w)
+	} else {
+		s.more.Put(w)
+	}
+}
 
 // get returns a work with room for dataLen stored bytes, or nil if that would exceed the budget.
 func (p *workPool) get(dataLen int) *work {
@@ -94,14 +122,7 @@ func workClass(dataLen int) (class int, cost int64) {
 }
 
 func (p *workPool) lend(class int, cost int64) *work {
-	f := &p.free[class]
-	f.Lock()
-	var w *work
-	if n := len(f.list); n > 0 {
-		w = f.list[n-1]
-		f.list = f.list[:n-1]
-	}
-	f.Unlock()
+	w := p.free[class].get()
 	if w == nil {
 		w = &work{buf: make([]byte, 0, cost)}
 		w.op.Ctx = w
@@ -130,12 +151,7 @@ func (p *workPool) put(w *work) {
 	w.missing, w.stored, w.abandon = 0, false, false
 	for class, size := range workClasses {
 		if cap(w.buf) == size {
-			f := &p.free[class]
-			f.Lock()
-			if len(f.list) < max(4, keepPerClass>>(2*class)) {
-				f.list = append(f.list, w)
-			}
-			f.Unlock()
+			p.free[class].put(w, max(4, keepPerClass>>(2*class)))
 			return
 		}
 	}

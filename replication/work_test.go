@@ -95,3 +95,21 @@ func TestLongWrites(t *testing.T) {
 		eventually(t, "the budget is free", func() bool { return n.works.used.Load() == 0 })
 	}
 }
+
+// TestLongQueuesAllocate: works are used again, also when more are under way than the pool keeps for good.
+func TestLongQueuesAllocate(t *testing.T) {
+	pool := workPool{budget: 1 << 30}
+	works := make([]*work, 8*keepPerClass)
+	allocations := testing.AllocsPerRun(20, func() {
+		for i := range works {
+			works[i] = pool.get(blockSize)
+		}
+		for _, w := range works {
+			pool.put(w)
+		}
+	})
+	// A new work takes two. Under the race detector sync.Pool drops a quarter of what it gets.
+	if int(allocations) >= len(works) {
+		t.Errorf("%.0f allocations for %d works", allocations, len(works))
+	}
+}
