@@ -10,7 +10,7 @@ import (
 )
 
 // flusher makes the log durable. A commit with only relaxed operations is written but not flushed, and so is a step of
-// the trimmer. The next flush, for whatever reason, covers all commits before it. There is a flush for
+// the trimmer or the cleaner. The next flush, for whatever reason, covers all commits before it. There is a flush for
 //
 //	commit of anything else    before it is reported
 //	checkpoint                 before the superblocks name it (LIVE: no segment is reused because

@@ -110,9 +110,14 @@ func (s *Store) commitMoves(live []move) error {
 	if err != nil {
 		return err
 	}
-	off := b.end
+	// Nobody needs a move of the cleaner after a power cut: the old place stays until two checkpoints have flushed the
+	// log (LIVE). So hosts wait for no flush here, unless a block is repaired or marked as damaged.
+	off, when := b.end, soon
 	for i := range live {
 		m := &live[i]
+		if m.at == 0 || m.at == m.old {
+			when = atOnce
+		}
 		if m.at != 0 {
 			format.PutMove(at, i, m.stored())
 			continue
@@ -121,7 +126,7 @@ func (s *Store) commitMoves(live []move) error {
 			Len: uint16(len(m.data)), Encoding: m.enc, Index: m.index})
 		off += copy(b.buf[off:], m.data)
 	}
-	if err := s.log.commit(b.buf, atOnce, 1, b.end-format.CommitHeaderSize, b.end, off-b.end); err != nil {
+	if err := s.log.commit(b.buf, when, 1, b.end-format.CommitHeaderSize, b.end, off-b.end); err != nil {
 		return err
 	}
 	s.stats.cleaner.bytes.Add(int64(off - b.end))
