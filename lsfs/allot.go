@@ -212,24 +212,26 @@ func (s *allotter) slotOn(id uint32, slot uint64) BID {
 		return 0
 	}
 	slots := s.pg.Slots(id)
-	free := s.batch.freeSlots(base, slots)
+	free := s.batch.freeSlots(base, slots, 1)
 	if free == 0 || slots.Newest >= nearGeneration {
 		return 0
 	}
 	return makeBID(base+uint64(bits.TrailingZeros64(free)), slots.Newest+1)
 }
 
-// freeSlots finds the free slots of a page: bit i is slot base+i. A slot that the batch has given out is not free,
-// even if its entry is not written yet.
-func (b *batch) freeSlots(base uint64, slots pages.Slots) (free uint64) {
-	for dead := ^slots.Live; dead != 0; dead &= dead - 1 {
+// freeSlots finds the first n free slots of a page: bit i is slot base+i. A slot that the batch has given out is not
+// free, even if its entry is not written yet.
+func (b *batch) freeSlots(base uint64, slots pages.Slots, n int) (free uint64) {
+	dead := ^slots.Live
+	if base == 0 {
+		dead &^= 1 // identity 0 is the hole
+	}
+	for ; dead != 0 && n > 0; dead &= dead - 1 {
 		i := bits.TrailingZeros64(dead)
 		if _, given := b.find(base + uint64(i)); !given {
 			free |= 1 << i
+			n--
 		}
-	}
-	if base == 0 {
-		free &^= 1 // identity 0 is the hole
 	}
 	return free
 }
@@ -312,7 +314,7 @@ func (s *allotter) findSparse() error {
 // take makes the free slots of a page the next to be given out, if it has enough of them. Slots that the batch has
 // given out are not free.
 func (a *allotment) take(b *batch, base uint64, slots pages.Slots) {
-	free, gen := b.freeSlots(base, slots), slots.Newest
+	free, gen := b.freeSlots(base, slots, format.EntriesPerPage), slots.Newest
 	if bits.OnesCount64(free) < format.EntriesPerPage-sparsePage || gen == generationMax ||
 		a.frontier < base+format.EntriesPerPage {
 		return
