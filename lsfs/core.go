@@ -108,15 +108,18 @@ func (c core) entry(b BID, e *format.Entry, f func()) (alive bool, err error) {
 	}
 }
 
-// pagesMissing says whether some page of metadata is not in RAM.
-func (c core) pagesMissing() bool { return c.pg.AnyMissing() }
-
-// fetchEntries reads the pages with the entries of these identities side by side. It only saves time.
+// fetchEntries reads the pages with the entries of these identities side by side, and asks the processor for the
+// entries. It only saves time.
 func (c core) fetchEntries(list []BID) {
 	c.fetchPages(len(list), func(i int) (missing uint32) {
 		_, _, missing = c.entryOf(list[i])
 		return missing
 	})
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	for _, b := range list {
+		c.foreseeEntry(b)
+	}
 }
 
 // entriesEnd is the slot behind the last one in use.

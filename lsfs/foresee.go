@@ -3,6 +3,8 @@ package lsfs
 import (
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/format"
+	"github.com/twinsan/twinsan/lsfs/pages"
+	"github.com/twinsan/twinsan/prefetch"
 )
 
 // Staging and applying a write touch some twenty cache lines all over the tables of the store. One after the other,
@@ -16,6 +18,13 @@ const foreseeMost = 1024
 func (s *Store) ForeseePins(fps []dedup.Fingerprint) {
 	for i := range fps {
 		s.index.Prefetch(&fps[i])
+	}
+}
+
+// foreseeEntry asks for the entry of an identity, if its page is in RAM. The caller has Store.mu.
+func (s *state) foreseeEntry(b BID) {
+	if page, _, _, _ := s.pg.Lookup(s.identities, pages.EntryShift, b.slot()); page != nil {
+		prefetch.Line(&format.EntryAt(page, int(b.slot()%format.EntriesPerPage))[0])
 	}
 }
 

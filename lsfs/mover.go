@@ -50,7 +50,6 @@ type mover struct {
 // moverStore is what emptying a segment needs of the store.
 type moverStore interface {
 	entry(b BID, e *format.Entry, f func()) (alive bool, err error)
-	pagesMissing() bool
 	fetchEntries(list []BID)
 	rewritePage(id uint32, at format.Addr, stored []byte) error
 	rewriteDirectory(j int, at format.Addr)

@@ -260,13 +260,11 @@ type lookahead struct {
 // lookaheadBlocks is for how many blocks the pages are read together: a small part of the fewest frames.
 const lookaheadBlocks = 128
 
-// look lists the identities of the segment that was read, unless all pages are in RAM.
+// look lists the identities of the segment that was read.
 func (c *mover) look(n uint32) {
 	a := &c.ahead
 	*a = lookahead{list: a.list[:0]}
-	if c.core.pagesMissing() {
-		c.blocks(n, func(b BID, _ uint16, _ dedup.Encoding) { a.list = append(a.list, b) })
-	}
+	c.blocks(n, func(b BID, _ uint16, _ dedup.Encoding) { a.list = append(a.list, b) })
 }
 
 // entry reads the entry of the segment's next block, and from time to time the pages for the following blocks.

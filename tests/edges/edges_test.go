@@ -77,7 +77,7 @@ var allowed = map[string][]string{
 	"replication/wire":  {"lsfs", "dedup", "vol"},
 
 	"lsfs": {"lsfs/catalogue", "lsfs/pages", "lsfs/disks", "lsfs/format", "lsfs/device", "dedup", "cache",
-		"vol"},
+		"prefetch", "vol"},
 	"lsfs/pages":     {"lsfs/format", "lsfs/device", "prefetch"},
 	"lsfs/disks":     {"lsfs/format", "lsfs/device", "dedup", "prefetch"},
 	"lsfs/catalogue": {"dedup"},
