@@ -35,19 +35,22 @@ func nodePIDs(c *lab.Cluster) string {
 	return strings.Join(pids, ",")
 }
 
+// clusterTargets are the ways to a volume: through its owner, and through the other node.
+func clusterTargets(label string, c *lab.Cluster, v *lab.Volume) []target {
+	pids := nodePIDs(c)
+	return []target{
+		{label: label, url: c.URL(v.Owner, v.LUN), pids: pids, fills: true, metrics: c.Node(v.Owner).Metrics},
+		{label: label + ", other node", url: c.URL(v.Other(), v.LUN), pids: pids, far: true},
+	}
+}
+
 func (b *bench) targets() []target {
 	var all []target
 	if b.cluster != nil {
-		pids := nodePIDs(b.cluster)
-		all = append(all,
-			target{label: ours, url: b.cluster.URL(b.volume.Owner, b.volume.LUN), pids: pids, fills: true,
-				metrics: b.cluster.Node(b.volume.Owner).Metrics},
-			target{label: "twinsan, other node", url: b.cluster.URL(b.volume.Other(), b.volume.LUN), pids: pids,
-				far: true})
+		all = clusterTargets(ours, b.cluster, b.volume)
 	}
-	if b.before != nil {
-		all = append(all, target{label: "twinsan, before", url: b.before.URL(b.beforeVolume.Owner, b.beforeVolume.LUN),
-			pids: nodePIDs(b.before), fills: true, metrics: b.before.Node(b.beforeVolume.Owner).Metrics})
+	if b.before != nil { // it gets the same loads, or its pools would have less to clean
+		all = append(all, clusterTargets(ours+", before", b.before, b.beforeVolume)...)
 	}
 	if b.bare != nil {
 		all = append(all, target{label: bareLabel, url: b.bare.URL, pids: b.bare.PIDs, only: writes})
