@@ -45,7 +45,7 @@ type fresh struct {
 	warm bool // it will enter the cache
 	// Where a short write of a host puts the block; volume is nil for other operations.
 	volume *Volume
-	place  uint64
+	place  vol.BlockNo
 	*dedup.Block
 }
 

@@ -5,6 +5,7 @@ import (
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/format"
+	"github.com/twinsan/twinsan/vol"
 )
 
 // stage checks an operation against its volume and appends its record.
@@ -231,7 +232,7 @@ func (s *Store) stageBlocks(v *Volume, op *Op, at []byte) error {
 			}
 			f := fresh{bid: bid, Block: blk, warm: op.Warm}
 			if op.Kind == OpWrite && len(op.Blocks) <= warmMost {
-				f.volume, f.place = v, uint64(op.Start)+uint64(i)
+				f.volume, f.place = v, op.Start+vol.BlockNo(i)
 			}
 			b.add(f)
 			if !dedup.IsLost(blk.Encoding, len(blk.Data)) {

@@ -6,15 +6,20 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// identity returns the identity that a block is mapped to, with its entry. The entry is nil for a hole. missing is a
-// page that must be read first; 0: none. The caller has Store.mu.
-func (v *Volume) identity(no vol.BlockNo) (b BID, entry []byte, missing uint32) {
+// bidAt returns the identity that a block is mapped to; 0 for a hole, and if page missing must be read first. The
+// caller has Store.mu.
+func (v *Volume) bidAt(no vol.BlockNo) (b BID, missing uint32) {
 	leaf, _, missing, _ := v.s.pg.Lookup(v.mapTree, pages.WordShift, uint64(no))
 	if leaf == nil {
-		return 0, nil, missing
+		return 0, missing
 	}
-	if b = BID(format.Word(leaf, int(no)&(format.WordsPerPage-1))); b == 0 {
-		return 0, nil, 0
+	return BID(format.Word(leaf, int(no)&(format.WordsPerPage-1))), 0
+}
+
+// identity is bidAt with the identity's entry. The entry is nil for a hole, and if a page is missing.
+func (v *Volume) identity(no vol.BlockNo) (b BID, entry []byte, missing uint32) {
+	if b, missing = v.bidAt(no); b == 0 {
+		return 0, nil, missing
 	}
 	entry, _, missing = v.s.entryOf(b)
 	return b, entry, missing

@@ -3,8 +3,6 @@ package lsfs
 import (
 	"github.com/twinsan/twinsan/cache"
 	"github.com/twinsan/twinsan/dedup"
-	"github.com/twinsan/twinsan/lsfs/format"
-	"github.com/twinsan/twinsan/lsfs/pages"
 )
 
 // warmMost is the length in blocks up to which a write's content may enter the cache. Longer writes are streams, which
@@ -21,10 +19,8 @@ func (b *batch) chooseWarm(s *state) {
 		if f.warm || f.volume == nil {
 			continue
 		}
-		if leaf, _, _, _ := s.pg.Lookup(f.volume.mapTree, pages.WordShift, f.place); leaf != nil {
-			old := format.Word(leaf, int(f.place%format.WordsPerPage))
-			f.warm = old != 0 && s.l1.Wanted(old)
-		}
+		old, _ := f.volume.bidAt(f.place)
+		f.warm = old != 0 && s.l1.Wanted(uint64(old))
 	}
 }
 
