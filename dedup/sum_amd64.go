@@ -20,7 +20,7 @@ func foldAgrees() bool {
 // fold is AddSum for at least foldMin bytes, a multiple of foldUnit.
 func fold(sum uint32, p []byte) uint32 { return ^foldVectors(^sum, &p[0], len(p), &foldFactors) }
 
-// foldVectors reduces n bytes to one vector with the same checksum, and returns that. A CRC is the remainder of a
+// foldVectors reduces n bytes to one vector with the same CRC, and returns the CRC. A CRC is the remainder of a
 // polynomial. So 16 bytes can be replaced by their product with a power of x, added to 16 bytes further on.
 //
 //go:noescape

@@ -16,9 +16,9 @@ func TestSumIsCRC32C(t *testing.T) {
 	}
 }
 
-// TestSumIsTheLibrarys at every length, so nodes with and without the kernel agree. The bytes touch a page that cannot
-// be read, at one end or the other.
-func TestSumIsTheLibrarys(t *testing.T) {
+// TestSumMatchesLibrary: nodes with and without the kernel compute the same sum, at every length. The input borders on
+// an unreadable page, so a read outside of it faults.
+func TestSumMatchesLibrary(t *testing.T) {
 	if cpu.X86.HasAVX512F && cpu.X86.HasAVX512VPCLMULQDQ && !folds {
 		t.Error("the kernel has failed its check at the start")
 	}

@@ -108,7 +108,7 @@ func TestLongQueuesAllocate(t *testing.T) {
 			pool.put(w)
 		}
 	})
-	// A new work takes two. Under the race detector sync.Pool drops a quarter of what it gets.
+	// Each new work costs two allocations. Some are expected: with the race detector, sync.Pool drops one work in four.
 	if int(allocations) >= len(works) {
 		t.Errorf("%.0f allocations for %d works", allocations, len(works))
 	}

@@ -19,7 +19,7 @@ func Unpaced(_, _ string, raw syscall.RawConn) error {
 			return
 		}
 		if unix.SetsockoptString(int(fd), unix.IPPROTO_TCP, unix.TCP_CONGESTION, "cubic") != nil {
-			_ = unix.SetsockoptString(int(fd), unix.IPPROTO_TCP, unix.TCP_CONGESTION, "reno") // BBR works too
+			_ = unix.SetsockoptString(int(fd), unix.IPPROTO_TCP, unix.TCP_CONGESTION, "reno") // on failure BBR stays
 		}
 	})
 }
