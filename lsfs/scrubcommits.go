@@ -96,8 +96,8 @@ func (k *commitScrub) commits(ctx context.Context) error {
 	return nil
 }
 
-// remnant is an incomplete commit in a stream beside the log. Either it was damaged, or the power failed while it was
-// written: then nothing in it is in use.
+// remnant is an incomplete commit that is not known to have been durable. Either it was damaged, or the power failed
+// while it was written: then nothing in it is in use.
 type remnant struct {
 	from, to format.Addr
 	err      *CorruptError
@@ -146,8 +146,8 @@ func (k *commitScrub) standsStill(r *logReader, x *remnant) bool {
 
 // prove walks the commits of a sealed segment, and counts the damaged ones. If a header is missing, but one of the
 // same generation follows, a commit is damaged. A loss of power that cut the log may leave such a gap too: then no
-// later commit says that the missing one was durable, and nothing from there on is in use. Incomplete commits of
-// streams beside the log are added to vague.
+// later commit says that the missing one was durable, and nothing from there on is in use. Such commits are added to
+// vague, and so are the incomplete commits of streams beside the log.
 func (k *commitScrub) prove(r *logReader, n uint32, vague *[]remnant) (read, damaged int, err error) {
 	p := &proof{commitScrub: k, r: r, segment: n, vague: vague, parity: k.core.parityOf(n), gap: format.NoSegment,
 		next: format.NoSegment}

@@ -7,6 +7,7 @@ import (
 	"iter"
 	"math/rand/v2"
 	"testing"
+	"time"
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/device"
@@ -129,6 +130,32 @@ func TestLastCommitDamaged(t *testing.T) {
 	}
 }
 
+// TestUnflushedCommitDamaged damages a header that no later commit calls durable, in the last segment that has commits.
+// The live blocks behind it show that the log did not end there, and the cleaner would not find them.
+func TestUnflushedCommitDamaged(t *testing.T) {
+	const blocks = 3
+	r := newRig(t, 1, 16<<20)
+	r.cfg.ScrubInterval, r.cfg.FlushInterval = -1, 10*time.Second
+	s := r.start()
+	mustCreate(t, s, 1, blocks)
+	c := newClient(t, s)
+	for i := range uint64(blocks) {
+		op := c.write(1, vol.Seq(i+1), vol.BlockNo(i), noiseAt(i))
+		op.Relaxed = true
+		c.must(op)
+	}
+	mustClose(t, s)
+	s = r.start()
+	defer mustClose(t, s)
+	at := addrOf(t, s, 1)
+	_, off := s.segs.Locate(format.MakeAddr(at.Segment(), commitAt(t, s, at).Offset))
+	r.disks["disk0"].FlipBit(off, 3)
+	if found := mustScrub(t, s); found.Repaired != 1 || addrOf(t, s, 1) == at {
+		t.Errorf("the scrub: %+v", found)
+	}
+	mustRead(t, s.Volume(1), blocks, noiseAt)
+}
+
 const mixedBlocks = 600
 
 func mixedBlock(i uint64) []byte { return rotBlock(i + 1) }
@@ -206,8 +233,8 @@ func TestBadStretch(t *testing.T) {
 	})
 }
 
-// TestScrubPastLostIdentities: a page of identities is lost for good, and a commit elsewhere is damaged. The scrub ends,
-// and has moved the blocks of that commit's segment.
+// TestScrubPastLostIdentities: a page of identities is lost for good, and a commit elsewhere is damaged. The scrub
+// ends, and has moved the blocks of that commit's segment.
 func TestScrubPastLostIdentities(t *testing.T) {
 	const blocks = 300
 	r := newRig(t, 1, 16<<20)

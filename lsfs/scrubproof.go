@@ -25,6 +25,7 @@ type proof struct {
 // unproven is a damaged commit of the log that may never have been durable.
 type unproven struct {
 	seq  uint64 // of the commit, or the lowest that it can have
+	at   uint32 // its offset
 	torn bool   // its header is whole
 	err  *CorruptError
 }
@@ -69,7 +70,7 @@ func (p *proof) closeGap(c *format.Commit) {
 	if c.Seq == 0 {
 		p.leave(p.gap, p.segs.Bytes, err) // the cleaner does not get past it
 	} else {
-		p.doubt(unproven{seq: p.last + 1, err: err})
+		p.doubt(unproven{seq: p.last + 1, at: p.gap, err: err})
 	}
 	p.gap = format.NoSegment
 }
@@ -87,7 +88,7 @@ func (p *proof) commit(at uint32, c *format.Commit) error {
 		if c.Seq == 0 {
 			p.leave(at, at+c.Total, err)
 		} else {
-			p.doubt(unproven{c.Seq, true, err})
+			p.doubt(unproven{c.Seq, at, true, err})
 		}
 		return nil
 	}
@@ -110,7 +111,9 @@ func (p *proof) end() error {
 		first := &p.open[0]
 		followed, cut, err := p.wentOn(p.r, p.next, p.last, first.seq)
 		if err != nil || cut || !followed && !first.torn {
-			return err // no proof of damage: the log may have ended here once
+			// The log may have ended here once. Then nothing behind the commit is in use.
+			p.leave(first.at, p.segs.Bytes, first.err)
+			return err
 		}
 		p.report(first.err)
 	}
@@ -143,7 +146,7 @@ func (p *proof) doubt(x unproven) {
 	p.open = append(p.open, x)
 }
 
-// leave adds an incomplete commit of a stream to vague.
+// leave adds an incomplete commit to vague.
 func (p *proof) leave(from, to uint32, err *CorruptError) {
 	base := format.MakeAddr(p.segment, 0)
 	*p.vague = append(*p.vague, remnant{base + format.Addr(from), base + format.Addr(to), err})
