@@ -68,8 +68,8 @@ type salvageRig struct {
 	ids    []disks.Info
 }
 
-// newSalvageRig makes a pool that cannot do without the device named needed. Where metadata stands depends on the timing
-// of the cleaner, so that may take another try.
+// newSalvageRig makes a pool that cannot do without the device named needed. Where metadata stands depends on the
+// timing of the cleaner, so that may take another try.
 func newSalvageRig(t *testing.T, seed uint64, clean bool, needed string) *salvageRig {
 	t.Helper()
 	for try := range uint64(5) {
@@ -141,6 +141,10 @@ func fillSalvageRig(t *testing.T, seed uint64, clean bool) *salvageRig {
 		if err := s.checkpoint(); err != nil {
 			t.Fatal(err)
 		}
+	}
+	// A salvage may have only the previous root, and skips the segments to which blocks have moved since its root.
+	if err := s.checkpoint(); err != nil {
+		t.Fatal(err)
 	}
 	two++
 	c.must(&Op{Kind: OpSnapshot, Volume: 2, ID: vol.OpID{Epoch: 1, Seq: two}, Snapshot: 9})
@@ -341,7 +345,12 @@ func TestSalvage(t *testing.T) {
 				t.Fatalf("only %d members of groups stood on the devices that are left", groups)
 			}
 			t.Logf("%+v: %d bytes were lost of %d, %d were sent", *report, was, all, sent)
-			if sent > was+was/10 {
+			most := was + was/10
+			if !report.Hint {
+				// Without a root, a dead block may be kept in place of its live twin, and lose its slot later.
+				most += all / 25
+			}
+			if sent > most {
 				t.Errorf("%d bytes were sent, the lost device held %d", sent, was)
 			}
 			// A restart and a fallback to the root before in the middle of it all.
