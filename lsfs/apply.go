@@ -153,7 +153,6 @@ func (s *state) applyMove(r format.Record) {
 		if s.replaying {
 			s.segs.Visit(m.New.Segment()) // filled beside the log (see tiers), it may be free in the root
 		}
-		at = format.EntryAt(s.pg.Touch(leaf), int(BID(m.BID).slot()%format.EntriesPerPage))
 		var e format.Entry
 		format.ParseEntry(at, &e)
 		was, lost := int32(e.Share()), e.Lost()
@@ -161,7 +160,9 @@ func (s *state) applyMove(r format.Record) {
 		s.refs.moved(BID(m.BID), e.Addr, -was)
 		e.Addr, e.Sum, e.Len, e.Encoding, e.Index = m.New, m.Sum, m.Len, m.Encoding, m.Index
 		e.Damaged = m.New == m.Old
-		format.PutEntry(at, &e)
+		var entry format.Line
+		format.PutEntry(entry[:], &e)
+		s.pg.SetEntry(&s.identities, leaf, BID(m.BID).slot(), &entry)
 		if lost && !e.Lost() {
 			s.index.Insert(&e.Fingerprint, BID(m.BID).slot())
 		}

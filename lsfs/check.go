@@ -115,6 +115,7 @@ type checkStore interface {
 	loadPage(id uint32, buf []byte) (pages.Info, error)
 	placeOf(id uint32) (pages.Info, format.DirEntry)
 	readPage(buf []byte, e format.DirEntry) error
+	agrees(id uint32, stored []byte) bool
 	holders() []*Volume
 	identityPageCount() uint64
 	identityWindow(low, limit, stride uint64) *slotWindow
@@ -416,6 +417,8 @@ func (k *checker) directory(ctx context.Context) error {
 			k.pages[e.Addr.Segment()] += format.PageSize
 			if err := k.core.readPage(buf, e); err != nil {
 				k.r.damage("page %d: %v", id, err)
+			} else if !k.core.agrees(id, buf) {
+				k.r.add("page %d in RAM is not its stored form with its patches", id)
 			}
 		}
 	}

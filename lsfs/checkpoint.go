@@ -19,7 +19,7 @@ import (
 //	         position are copied
 //	pages    written in commits of 1 MiB; a page of the cut is saved before an
 //	         operation changes it
-//	dirs     the changed pages of the page directory
+//	dirs     the changed pages of the page directory, and the new patches
 //	root     the copied state and the places of the directory pages
 //	super    the places of the root, on all devices
 //	done     pages that only the previous checkpoint named are released, quarantine
@@ -93,7 +93,8 @@ func (c *checkpointer) due() bool {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return !c.running && !c.closed && (c.cuts < c.wanted || c.backlog.fills(1) || c.room.laden(c.backlog.fills(2)))
+	return !c.running && !c.closed &&
+		(c.cuts < c.wanted || c.backlog.fills(1) || c.room.laden(c.backlog.fills(2)) || c.room.cheap())
 }
 
 // numbers returns the numbers of the last cut and of the last durable checkpoint.
@@ -112,9 +113,10 @@ func (c *checkpointer) wait() {
 	}
 }
 
-// admit runs before each piece of work of the committing role. It takes a cut that is due, and waits while so many
-// pages are dirty that the next batch might not fit.
+// admit runs before each piece of work of the committing role. It folds patches and takes a cut if these are due, and
+// waits while so many pages are dirty that the next batch might not fit.
 func (c *checkpointer) admit() error {
+	c.fold()
 	if c.due() {
 		c.beginCut(c.log.position(), 0)
 	}
@@ -257,7 +259,7 @@ func (c *checkpointer) writeCheckpoint() error {
 	s.mu.RLock()
 	c.pages.Describe(&c.content)
 	s.mu.RUnlock()
-	c.content.Version = c.version.Load() // after Describe: the version rises before any page joins a family
+	c.content.Version = c.version.Load() // after Describe: the version rises before any family or patch
 	c.root = format.AppendRoot(c.root[:0], &c.content)
 	c.rootBytes.Store(int64(len(c.root)))
 	extents, err := c.writeRoot()

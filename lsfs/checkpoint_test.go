@@ -88,6 +88,7 @@ func TestCheckpointGivesWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, 192<<20)
 		r.cfg.ScrubInterval, r.cfg.MergeInterval, r.cfg.CheckpointInterval = -1, -1, time.Hour
+		r.cfg.RootVersion = format.RootOfFamilies // each write makes a page dirty
 		hosts := newCrowd(t, r, 1)
 		s := hosts.s
 		defer mustClose(t, s)

@@ -210,7 +210,7 @@ func (c core) holder(id vol.ID) *Volume {
 // cachedBlock copies the content of a block from RAM, if it is there.
 func (c core) cachedBlock(b BID, block []byte) bool { return c.l1.Get(uint64(b), block, 0) }
 
-// holdPage holds the segment of a metadata page whose stored form is up to date. For any other page clean is false:
+// holdPage holds the segment of a metadata page whose stored form is in use. For any other page clean is false:
 // the next checkpoint writes it anyway, or it is not in use. All pages have ids below end.
 func (c core) holdPage(id uint32) (e format.DirEntry, clean bool, end uint32) {
 	c.mu.RLock()
@@ -233,12 +233,15 @@ func (c core) directory() []pages.DirectoryPlace {
 	return c.pg.Directory()
 }
 
-// holdDirectory holds the segment of directory page j, and returns where the page stands now.
+// holdDirectory holds the segment of directory page j, and returns where the page stands now. If the page is gone,
+// the address is 0 and nothing is held.
 func (c core) holdDirectory(j int) format.Extent {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	x := c.pg.DirectoryPage(j)
-	c.segs.Hold(x.Addr)
+	if x.Addr != 0 {
+		c.segs.Hold(x.Addr)
+	}
 	return x
 }
 

@@ -102,17 +102,8 @@ func (s core) correctOne(w wrongCount) (dead, changed bool, err error) {
 			if at == nil || format.EntryRefs(at) != w.have {
 				return false, false, nil
 			}
-			if w.want == 0 {
-				at = format.EntryAt(s.pg.Touch(leaf), int(w.bid%format.EntriesPerPage))
-				format.PutEntryRefs(at, 0)
-				if !s.pins.hold(w.bid) {
-					s.kill(w.bid, at, leaf)
-				}
-				return false, w.have != 0, nil
-			}
-			at = format.EntryAt(s.pg.Touch(leaf), int(w.bid%format.EntriesPerPage))
-			format.PutEntryRefs(at, w.want)
-			return false, true, nil
+			s.setRefs(w.bid, at, leaf, w.want)
+			return false, w.have != 0 || w.want != 0, nil
 		}
 		s.mu.Unlock()
 		if err := s.pg.Fault(missing, true); err != nil {

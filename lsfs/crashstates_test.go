@@ -48,7 +48,7 @@ type lane struct {
 // stats of a run of the explorer.
 type explored struct {
 	states, moments, workloads, lanes, full, goneOn, inside, merged, packed, groups, kept, ended, read,
-	meddled atomic.Int64
+	meddled, patched atomic.Int64
 }
 
 func (x *explored) met(s *Store) {
@@ -56,6 +56,9 @@ func (x *explored) met(s *Store) {
 		return
 	}
 	x.read.Add(s.stats.read.groups.Load())
+	if len(patchesOf(s)) > 0 {
+		x.patched.Add(1)
+	}
 	p := &s.rooms().cleaner.packing
 	x.packed.Add(p.blocks.Load())
 	x.groups.Add(p.groups.Load())
@@ -125,6 +128,10 @@ func TestCrashStates(t *testing.T) {
 	if want >= 8_000 && (x.groups.Load() == 0 || x.kept.Load() == 0 || x.ended.Load() == 0 || x.read.Load() == 0) {
 		t.Error("groups were not met")
 	}
+	if n := x.patched.Load(); want >= 800 && n < x.states.Load()/4 {
+		t.Errorf("only %d pools had patches", n)
+	}
+	t.Logf("%d pools had patches", x.patched.Load())
 	t.Logf("%d checkpoints were cut inside of operations, %d steps taken between writes of checkpoints and of the "+
 		"cleaner", x.inside.Load(), x.meddled.Load())
 	t.Logf("%d blocks merged, %d recompressed; %d groups made, %d moved whole, %d taken apart, %d read by starts "+

@@ -20,8 +20,9 @@
 // A map page leads from a block number to a block identity (BID). An identity page leads
 // from there to address, checksum, fingerprint and reference count. The page directory has
 // the place of each page. Changed pages stay in RAM until a checkpoint writes them, beside
-// the log; then it writes the directory, the root and the superblocks. A start loads the
-// root and replays the log behind it.
+// the log; then it writes the directory, the root and the superblocks. Of a page with small
+// changes it writes only these, as patches in the directory. A start loads the root and
+// replays the log behind it.
 //
 // # The floor
 //
@@ -49,6 +50,7 @@
 //	warm.go                      which written blocks enter the cache
 //	checkpoint.go backlog.go load.go replay.go stored.go  how the state gets to a device and back
 //	checkpointloop.go discard.go  when a checkpoint is taken unasked; discards between checkpoints
+//	fold.go                      when patches are folded into their pages
 //	fault.go foresee.go ways.go  reading many pages before they are needed; asking for their memory
 //	forecast.go fill.go          whether a replay reads all pages; filling frames and index after a start
 //	throttle.go admit.go reserve.go budget.go  free space, and operations that wait for it; RAM for metadata

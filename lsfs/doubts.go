@@ -14,3 +14,6 @@ type doubts struct {
 	// Store.mu.
 	dangling bool
 }
+
+// dangles says whether a map may name an identity that does not exist. The caller has Store.mu.
+func (d *doubts) dangles() bool { return d.dangling || d.low.Load() }

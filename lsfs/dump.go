@@ -145,6 +145,9 @@ func (d *dumper) root() {
 	if n := s.pg.YoungerPages(); n > 0 {
 		fmt.Fprintf(d.w, "families: %d leaves have an elder\n", n)
 	}
+	if n := s.pg.Patches.Pages(); n > 0 {
+		fmt.Fprintf(d.w, "patches: %d pages have some\n", n)
+	}
 	fmt.Fprintf(d.w, "identities: %d stored, next %d, tree from page %d of height %d\n", s.stored.Load(), s.nextBID,
 		s.identities.Top, s.identities.Height)
 }

@@ -196,8 +196,7 @@ func (g *gaps) replace(id uint32) bool {
 		format.PutWord(content, i, x.word)
 	}
 	g.pg.Leave(id) // REFS: its siblings may still share references
-	g.pg.Install(id, content)
-	g.pg.Touch(id)
+	g.pg.Replace(id, content)
 	g.pg.Hold(id)
 	return true
 }

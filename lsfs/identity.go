@@ -75,32 +75,27 @@ func (s *state) candidate(ref uint64, fp *dedup.Fingerprint) (b BID, entry []byt
 // born creates an identity with one reference. Its page is in RAM, or does not exist yet.
 func (s *state) born(b BID, e *format.BlockEntry) {
 	leaf := s.pg.Ensure(&s.identities, pages.EntryShift, b.slot(), format.EntryPage)
-	data := s.pg.Touch(leaf)
-	at := format.EntryAt(data, int(b.slot()%format.EntriesPerPage))
+	at := format.EntryAt(s.pg.Data(leaf), int(b.slot()%format.EntriesPerPage))
 	if format.EntryAddr(at) != 0 && s.replaying && (format.EntryRefs(at) == 0 || s.gaps.leaked || s.doubts.low.Load()) {
 		// The identity in this slot is dead by now. Either only a pin kept it alive at the checkpoint's cut, and the
 		// pin was removed before the slot was used again; or this start counts too many references (see unreadable.go).
 		s.kill(makeBID(b.slot(), format.EntryGeneration(at)), at, leaf)
 		leaf = s.pg.Ensure(&s.identities, pages.EntryShift, b.slot(), format.EntryPage)
-		data = s.pg.Touch(leaf)
-		at = format.EntryAt(data, int(b.slot()%format.EntriesPerPage))
+		at = format.EntryAt(s.pg.Data(leaf), int(b.slot()%format.EntriesPerPage))
 	}
 	if format.EntryAddr(at) != 0 || b.generation() < format.EntryGeneration(at) && !s.replaying && !s.adopting {
 		format.Invariant("REFS", "identity %d is born twice", b)
 	}
 	s.newest = max(s.newest, b.generation())
-	highest := b.generation()
 	if gen := s.generationOfPage(b); gen > 0 && s.pg.Count(leaf) == 0 {
-		highest = max(highest, gen)
-		for i := range format.EntriesPerPage {
-			format.PutEntryGeneration(format.EntryAt(data, i), gen)
-		}
+		s.pg.SetGenerations(leaf, gen)
 	}
-	s.pg.Occupy(leaf, b.slot(), highest)
 	s.refs.touch(b)
 	s.refs.moved(b, e.Addr, int32(e.Share()))
-	format.PutEntry(at, &format.Entry{Fingerprint: e.Fingerprint, Addr: e.Addr, Sum: e.Sum, Refs: 1, Len: e.Len,
+	var entry format.Line
+	format.PutEntry(entry[:], &format.Entry{Fingerprint: e.Fingerprint, Addr: e.Addr, Sum: e.Sum, Refs: 1, Len: e.Len,
 		Encoding: e.Encoding, Index: e.Index, Generation: b.generation()})
+	s.pg.SetEntry(&s.identities, leaf, b.slot(), &entry)
 	s.segs.AddLive(e.Addr, int32(e.Share()))
 	s.stored.Add(1)
 	s.nextBID = max(s.nextBID, BID(b.slot()+1))
@@ -137,9 +132,7 @@ func (s *state) ref(b BID, e *format.BlockEntry) {
 		return
 	}
 	s.refs.touch(b)
-	data := s.pg.Touch(leaf)
-	at = format.EntryAt(data, int(b.slot()%format.EntriesPerPage))
-	format.PutEntryRefs(at, format.EntryRefs(at)+1)
+	s.setRefs(b, at, leaf, format.EntryRefs(at)+1)
 }
 
 // addRef adds a reference to an identity that a map names, and which is therefore alive. It returns the identity that
@@ -151,20 +144,16 @@ func (n *neighbours) addRef(b BID) BID {
 	switch {
 	case missing != 0 && s.gaps.has(missing):
 		return unknownBlock
-	case at == nil && missing == 0 && (b == unknownBlock || s.dangles()):
+	case at == nil && missing == 0 && (b == unknownBlock || s.doubts.dangles()):
 		return b
 	}
 	if at == nil || format.EntryRefs(at) == 0 || format.EntryRefs(at) == 1<<32-1 {
 		format.Invariant("REFS", "identity %d takes no reference (page %d missing)", b, missing)
 	}
 	s.refs.touch(b)
-	at = format.EntryAt(s.pg.Touch(leaf), int(b.slot()%format.EntriesPerPage))
-	format.PutEntryRefs(at, format.EntryRefs(at)+1)
+	s.setRefs(b, at, leaf, format.EntryRefs(at)+1)
 	return b
 }
-
-// dangles says whether a map may name an identity that does not exist. The caller has Store.mu.
-func (s *state) dangles() bool { return s.doubts.dangling || s.doubts.low.Load() }
 
 // unref removes a reference. An identity without references ends, unless it is pinned.
 // REFS: increments of an operation come before its decrements, so no count passes zero.
@@ -176,7 +165,7 @@ func (s *state) unref(b BID) {
 	}
 	halted := s.doubts.low.Load()
 	if at == nil || format.EntryRefs(at) == 0 {
-		if b == unknownBlock || s.dangles() {
+		if b == unknownBlock || s.doubts.dangles() {
 			return
 		}
 		format.Invariant("REFS", "identity %d loses a reference that it does not have", b)
@@ -187,11 +176,18 @@ func (s *state) unref(b BID) {
 		n = refsKept
 		s.doubts.high.Store(true)
 	}
-	at = format.EntryAt(s.pg.Touch(leaf), int(b.slot()%format.EntriesPerPage))
-	format.PutEntryRefs(at, n)
+	s.setRefs(b, at, leaf, n)
+}
+
+// setRefs sets the reference count of an identity with entry at. With 0 the identity ends, unless it is pinned.
+func (s *state) setRefs(b BID, at []byte, leaf, n uint32) {
 	if n == 0 && !s.pins.hold(b) {
 		s.kill(b, at, leaf)
+		return
 	}
+	entry := format.Line(at)
+	format.PutEntryRefs(entry[:], n)
+	s.pg.SetEntry(&s.identities, leaf, b.slot(), &entry)
 }
 
 // reapDormant ends an identity that has neither references nor pins. Its page is resident.
@@ -200,10 +196,9 @@ func (s *state) reapDormant(b BID) {
 	if at == nil || format.EntryRefs(at) != 0 || s.pins.hold(b) {
 		return
 	}
-	at = format.EntryAt(s.pg.Touch(leaf), int(b.slot()%format.EntriesPerPage))
 	if s.doubts.low.Load() {
 		s.refs.touch(b)
-		format.PutEntryRefs(at, refsKept)
+		s.setRefs(b, at, leaf, refsKept)
 		s.doubts.high.Store(true)
 		return
 	}
@@ -215,9 +210,10 @@ func (s *state) kill(b BID, at []byte, leaf uint32) {
 	s.refs.touch(b)
 	s.refs.moved(b, format.EntryAddr(at), -int32(format.EntryShare(at)))
 	s.segs.AddLive(format.EntryAddr(at), -int32(format.EntryShare(at)))
-	format.KillEntry(at)
+	entry := format.Line(at)
+	format.KillEntry(entry[:])
 	s.stored.Add(-1)
-	s.pg.Free(&s.identities, leaf, b.slot())
+	s.pg.SetEntry(&s.identities, leaf, b.slot(), &entry)
 	s.index.Remove(&fp, b.slot())
 	s.l1.Remove(uint64(b))
 }

@@ -233,6 +233,7 @@ func (s *loader) loadRoot(checkpoint uint64, extents []format.Extent) (*format.R
 // loadDirectory reads the page directory, and counts the pages in their segments.
 func (s *loader) loadDirectory(root *format.Root) error {
 	directory := s.pg.Load(root)
+	defer s.pg.EndSupply()
 	var clearing sync.WaitGroup
 	clearing.Go(s.pg.ClearTable)
 	err := s.loadDirPages(directory)
@@ -258,6 +259,7 @@ func (s *loader) loadDirPages(dirs []pages.DirectoryPlace) error {
 	first := make([]int, 0, runs)
 	batch := make([]*device.Read, 0, runs)
 	for j := 0; j < len(dirs); {
+		s.pg.BeginSupply() // patches take frames
 		first, batch = first[:0], batch[:0]
 		for len(batch) < runs && j < len(dirs) {
 			n := 1

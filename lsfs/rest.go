@@ -1,6 +1,7 @@
 package lsfs
 
 import (
+	"bytes"
 	"slices"
 
 	"github.com/twinsan/twinsan/lsfs/disks"
@@ -62,6 +63,14 @@ func (c core) placeOf(id uint32) (pages.Info, format.DirEntry) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	return c.pg.Info(id), c.pg.Entry(id)
+}
+
+// agrees says whether a page that is clean and in RAM would come back the same from its stored form, which it changes.
+func (c core) agrees(id uint32, stored []byte) bool {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	c.pg.Patches.Apply(id, stored)
+	return !c.pg.Resident(id) || c.pg.Info(id).Dirty || bytes.Equal(stored, c.pg.Data(id))
 }
 
 // loadPage copies the content of a page to buf, and returns what the store notes about it.

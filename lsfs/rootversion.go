@@ -14,7 +14,7 @@ func (s *Store) RaiseRoot(version uint32) {
 	for was < version && !s.ckpt.version.CompareAndSwap(was, version) {
 		was = s.ckpt.version.Load()
 	}
-	s.ckpt.allowFamilies()
+	s.ckpt.allowFeatures()
 	if was < min(version, format.RootOfGroups) {
 		cuts, _ := s.ckpt.numbers()
 		s.ckpt.groupsFrom(cuts + 2)
@@ -24,14 +24,18 @@ func (s *Store) RaiseRoot(version uint32) {
 // setVersion chooses the version of the roots, while the store is opened.
 func (c *checkpointer) setVersion(version uint32) {
 	c.version.Store(version)
-	c.allowFamilies()
+	c.allowFeatures()
 }
 
-// allowFamilies lets leaves join families if the roots can hold them. It need not wait for a checkpoint: families leave
+// allowFeatures allows families and patches if the roots can hold them. It need not wait for a checkpoint: they leave
 // no trace in the log, so an older root and the log behind it stay valid.
-func (c *checkpointer) allowFamilies() {
-	if format.RootOfFamilies <= c.version.Load() {
+func (c *checkpointer) allowFeatures() {
+	version := c.version.Load()
+	if format.RootOfFamilies <= version {
 		c.s.pg.AllowFamilies()
+	}
+	if format.RootOfPatches <= version {
+		c.s.pg.Patches.Allow()
 	}
 }
 

@@ -98,6 +98,9 @@ func (k *pageScrub) directory(ctx context.Context) error {
 	damaged := uint64(0)
 	for _, d := range k.core.directory() {
 		x := k.core.holdDirectory(d.Number)
+		if x.Addr == 0 {
+			continue
+		}
 		err := k.core.readPage(page, format.DirEntry{Addr: x.Addr, Sum: x.Sum})
 		k.segs.LetGo(x.Addr)
 		if err != nil {

@@ -25,7 +25,12 @@ type tenantStore interface {
 func (t tenant) Failure() error    { return t.store.Failure() }
 func (t tenant) Checkpoint() error { return t.store.checkpoint() }
 func (t tenant) Wake()             { t.shortage.raise() }
-func (t tenant) Resized()          { t.usable.Store(t.usableOf(int64(t.state.segs.Active()))) }
+
+func (t tenant) Resized() {
+	segments := int64(t.state.segs.Active())
+	t.usable.Store(t.usableOf(segments))
+	t.state.pg.Patches.Limit(segments * int64(t.state.segs.Bytes) / patchesPart)
+}
 
 func (t tenant) Between(f func()) {
 	t.store.enter()

@@ -70,6 +70,7 @@ type room struct {
 
 	// Dirty pages at which a checkpoint begins (see laden), and at which operations wait for it.
 	dirtySoft, dirtyLate, dirtyHard int64
+	patchedMost                     int64 // see the constant of this name
 }
 
 // densePart: when one page in so many is dirty, random writes mostly change pages that are dirty already.
@@ -123,11 +124,12 @@ func (r *room) span() int32 {
 // the moment when operations stop, and that must not use up the room between the limits.
 
 // reserve is the number of segments that operations must leave free. It has room for the next piece of work, and twice
-// the room for the pages that are dirty now, because others become dirty while these are written.
+// the room for the pages that are dirty now, because others become dirty while these are written. It also has
+// room for the pages that the last checkpoint has spared.
 func (r *room) reserve() int32 {
 	pages := r.state.pg.DirtyPages() + r.cut.Left()
 	size := int64(r.state.segs.Bytes)
-	return int32(reserveSegments + (r.pieceBytes()+2*(pages+pages/64)*format.PageSize)/size)
+	return int32(reserveSegments + (r.pieceBytes()+(2*(pages+pages/64)+r.cut.Spared())*format.PageSize)/size)
 }
 
 // pieceBytes is the room for the pages that the next piece of work may make dirty.
@@ -145,9 +147,9 @@ func (r *room) movedPages(live int64) int64 {
 func pageBytes(pages int64) int64 { return pages * format.PageSize * 9 / 8 }
 
 // unwritten is the space that the next checkpoint takes for the pages that are dirty now, and two small checkpoints
-// after it.
+// after it. After a crash it may also have to write the pages that the last one has spared.
 func (r *room) unwritten() int64 {
-	return pageBytes(r.state.pg.DirtyPages()+r.cut.Left()) + 2*r.rootBytes.Load()
+	return pageBytes(r.state.pg.DirtyPages()+r.cut.Left()+r.cut.Spared()) + 2*r.rootBytes.Load()
 }
 
 // freeBytes is what can be appended before the last free segment is full.
@@ -203,10 +205,13 @@ func (r *room) opening(stream uint8) int {
 	return int(r.state.segs.Bytes)
 }
 
-// reclaimable says whether checkpoints alone can free a segment.
+// reclaimable says whether checkpoints alone can make room: they free a segment, or the room for spared pages.
 func (r *room) reclaimable() bool {
 	if r.state.doubts.low.Load() {
 		return false
+	}
+	if r.cut.Spared() > 0 {
+		return true
 	}
 	for _, seg := range r.state.segs.Scan() {
 		if seg.Returning() {

@@ -166,3 +166,23 @@ func TestOpenRoot6(t *testing.T) {
 	mustGiveBack(t, s)
 	mustClose(t, s)
 }
+
+// TestOpenRoot7 opens a pool with patches. Its volume got 2048 blocks. Then every 13th was overwritten, with a
+// checkpoint after each 50 writes. The last writes are in the log.
+func TestOpenRoot7(t *testing.T) {
+	t.Parallel()
+	s := openSample(t, "testdata/pool-root7.gz")()
+	want := make([]uint64, 2048)
+	for i := range want {
+		if want[i] = uint64(i + 1); i%13 == 0 {
+			want[i] += 10000
+		}
+	}
+	if len(patchesOf(s)) < 2 {
+		t.Errorf("%d pages of patches", len(patchesOf(s)))
+	}
+	mustEqualAs(t, s.Volume(1), want, small)
+	mustCheck(t, s)
+	mustGiveBack(t, s)
+	mustClose(t, s)
+}

@@ -210,6 +210,7 @@ func (p *walkedPage) content(pg *pages.Pager, id uint32) []byte {
 		return data
 	}
 	if p.id, p.missing = id, pg.Entry(id); p.missing.Addr != 0 && p.loaded == p.missing {
+		pg.Patches.Apply(id, p.buf)
 		return p.buf
 	}
 	return nil

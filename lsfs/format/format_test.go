@@ -39,7 +39,8 @@ func sampleRoot() *Root {
 		Dormant: []uint64{5, 6}, Live: []uint32{1, 2, 3}, Free: []byte{5},
 		Ages:  []SegmentAge{{7, 1}, {8, 2}, {1<<32 - 1, 0}},
 		Pages: 300, Directory: []Extent{{MakeAddr(1, 4096), PageSize, 1}, {MakeAddr(2, 4096), PageSize, 2}},
-		Elders: []Extent{{MakeAddr(2, 8192), PageSize, 3}},
+		Elders:      []Extent{{MakeAddr(2, 8192), PageSize, 3}},
+		PatchesFrom: 9, Patches: []Extent{{MakeAddr(3, 8192), PageSize, 4}},
 	}
 }
 
@@ -76,6 +77,9 @@ func TestOtherVersions(t *testing.T) {
 		root := sampleRoot()
 		if root.Version = version; version < RootOfFamilies {
 			root.Elders = nil
+		}
+		if version < RootOfPatches {
+			root.Patches = nil
 		}
 		_, err := ParseRoot(AppendRoot(nil, root))
 		if known := OldestRootVersion <= version && version <= RootVersion; known != (err == nil) ||

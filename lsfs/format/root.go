@@ -172,6 +172,7 @@ type Snapshot struct {
 //	sharing, see appendSharing
 //	pages u32 (entries of the directory); directory pages u32 x {address u64, sum u32}
 //	since version 6: pages of elders u32 x {address u64, sum u32}
+//	since version 7: first page of patches u32; pages of patches u32 x {address u64, sum u32}
 //
 // Its extents in the superblock carry its checksum.
 type Root struct {
@@ -191,6 +192,9 @@ type Root struct {
 	Pages      uint32
 	Directory  []Extent // Len is not stored: always a page
 	Elders     []Extent // the same; address 0, or missing at the end: all of its words are 0
+
+	PatchesFrom uint32   // number of the first page of patches in their ring
+	Patches     []Extent // as Directory
 }
 
 // RootVersion is the newest. All from OldestRootVersion on are read, and written where that is asked for.
@@ -199,8 +203,10 @@ type Root struct {
 //	5  the root as in 4; blocks may be stored in groups (encoding 4), and each counts a share of
 //	   the live bytes of its segment
 //	6  pages of elders; a word of a leaf is no reference if the elder of the leaf has it in the same place
+//	7  pages of patches; the content of a page is its stored form with its patches applied
 const (
-	RootVersion       = RootOfFamilies
+	RootVersion       = RootOfPatches
+	RootOfPatches     = 7
 	RootOfFamilies    = 6
 	RootOfGroups      = 5
 	OldestRootVersion = 4
@@ -342,10 +348,14 @@ func (rd *reader) sharing(r *Root) {
 func appendDirectory(b []byte, r *Root) []byte {
 	b = appendPlaces(binary.LittleEndian.AppendUint32(b, r.Pages), r.Directory)
 	if RootOfFamilies <= r.Version {
-		return appendPlaces(b, r.Elders)
-	}
-	if len(r.Elders) > 0 {
+		b = appendPlaces(b, r.Elders)
+	} else if len(r.Elders) > 0 {
 		Invariant("REFS", "a root of version %d cannot hold families", r.Version)
+	}
+	if RootOfPatches <= r.Version {
+		b = appendPlaces(binary.LittleEndian.AppendUint32(b, r.PatchesFrom), r.Patches)
+	} else if len(r.Patches) > 0 {
+		Invariant("DURABLE", "a root of version %d cannot hold patches", r.Version)
 	}
 	return b
 }
@@ -489,6 +499,9 @@ func ParseRoot(b []byte) (*Root, error) {
 	if RootOfFamilies <= version {
 		r.Elders = rd.places()
 	}
+	if RootOfPatches <= version {
+		r.PatchesFrom, r.Patches = rd.u32(), rd.places()
+	}
 	if rd.bad || len(rd.b) != 0 {
 		return nil, fmt.Errorf("root: %d bytes do not parse: %w", len(b), ErrInvalid)
 	}
@@ -498,6 +511,9 @@ func ParseRoot(b []byte) (*Root, error) {
 	}
 	if uint64(r.Pages)+EldersPerPage <= uint64(len(r.Elders))*EldersPerPage {
 		return nil, fmt.Errorf("root: %d pages have %d pages of elders: %w", r.Pages, len(r.Elders), ErrInvalid)
+	}
+	if PatchPages <= r.PatchesFrom || PatchPages <= len(r.Patches) {
+		return nil, fmt.Errorf("root: %d pages of patches from %d on: %w", len(r.Patches), r.PatchesFrom, ErrInvalid)
 	}
 	return r, nil
 }

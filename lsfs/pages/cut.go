@@ -14,7 +14,8 @@ import (
 //	Begin                             the pages that are dirty become pages of the cut
 //	Sort                              they are put in order
 //	TakePages, PlacePages             until there are none left
-//	End                               the directory learns of pages that were dropped or shared, and of families
+//	End                               the directory learns of pages that were dropped or shared, of families
+//	                                  and of patches
 //	TakeDirectory, PlaceDirectory     until there are none left
 //
 // The next checkpoint uses the same Cut again. All but Begin belongs to the goroutine that writes checkpoints.
@@ -25,11 +26,14 @@ type Cut struct {
 	moved    []parentsOf
 	elders   []elderOf
 	drops    []uint32
+	patches  stretch      // of the ring
+	added    stretch      // the end of patches that no checkpoint has written
 	end      uint32       // the id after the last one at the cut
 	next     int          // position in list, or in the pages of the directory
 	taken    []uint32     // pages taken and not placed yet
 	released []uint32     // segments that lose a page when the checkpoint is durable
 	left     atomic.Int64 // pages that are not written
+	spared   atomic.Int64 // see Spared
 }
 
 // tally has the numbers of a page at the cut that the directory records.
@@ -47,6 +51,10 @@ func (pg *Pager) Cut() *Cut { return &Cut{pg: pg} }
 
 // Left returns how many pages of the cut are not written yet. It needs no lock.
 func (c *Cut) Left() int64 { return c.left.Load() }
+
+// Spared counts the pages of which the last cut has only new patches. A start from the checkpoint before may make all
+// of them dirty. Spared needs no lock.
+func (c *Cut) Spared() int64 { return c.spared.Load() }
 
 // Released lists the segments that lose a page when the checkpoint is durable, once for each page.
 func (c *Cut) Released() []uint32 { return c.released }
@@ -82,7 +90,9 @@ func (c *Cut) Begin() {
 		c.tallies = append(c.tallies, tally{id, p.parents, p.count})
 	}
 	c.list = live
-	c.left.Store(int64(len(live)))
+	c.left.Store(int64(len(live)) + pg.Patches.dirty.Load())
+	c.spared.Store(pg.Patches.Fresh())
+	c.patches, c.added = pg.Patches.beginCut()
 	pg.nDirty.Store(0)
 	pg.nDead.Store(0)
 	c.end = pg.n
@@ -105,18 +115,18 @@ func (c *Cut) TakePages(buf []byte, limit int) []uint32 {
 	ids := c.list[from:min(from+limit, len(c.list))]
 	c.taken = append(c.taken, ids...)
 	for _, id := range ids {
-		if p := pg.page(id); p.old != 0 || p.frame != 0 {
-			prefetch.Line(&pg.mem(cmp.Or(p.old, p.frame))[0]) // the processor follows with the rest of the page
+		if p := pg.page(id); p.flags&cut != 0 {
+			prefetch.Line(&pg.mem(p.frame)[0]) // the processor follows with the rest of the page
 		}
 	}
 	for i, id := range ids {
 		p := pg.page(id)
 		to := buf[i*format.PageSize:][:format.PageSize]
-		switch {
-		case p.old != 0:
-			copy(to, pg.mem(p.old))
-			pg.release(p.old)
-			p.old = 0
+		switch saved := pg.saved[id]; {
+		case saved != 0:
+			copy(to, pg.mem(saved))
+			pg.release(saved)
+			delete(pg.saved, id)
 		case p.flags&cut != 0:
 			copy(to, pg.mem(p.frame))
 			p.flags = p.flags&^cut | staged
@@ -170,6 +180,10 @@ func (c *Cut) End() {
 		pg.entryChanged(m.id)
 	}
 	pg.families.store(c.elders)
+	c.released = pg.Patches.shorten(c.patches.from, c.released)
+	for i := c.patches.pages() - c.added.pages(); i < c.patches.pages(); i++ {
+		pg.Patches.pages[i].rewrite = true
+	}
 	for len(pg.stood) < c.directoryPages() {
 		pg.stood = append(pg.stood, directoryPage{rewrite: true})
 	}
@@ -182,9 +196,22 @@ func (c *Cut) directoryPages() int {
 
 func (c *Cut) elderPages() int { return int((c.end + format.EldersPerPage - 1) / format.EldersPerPage) }
 
+// directoryNumber returns the number of the ith page of the cut's directory.
+func (c *Cut) directoryNumber(i int) int {
+	if i < c.directoryPages() {
+		return i
+	}
+	if i -= c.directoryPages(); i < c.elderPages() {
+		return format.FirstElders + i
+	}
+	return c.pg.Patches.number(i - c.elderPages())
+}
+
 // Describe puts the directory of the cut into a root, once its pages are written.
 func (c *Cut) Describe(root *format.Root) {
 	root.Pages, root.Elders = c.end, c.pg.families.places(c.elderPages())
+	ring := &c.pg.Patches.ring
+	root.PatchesFrom, root.Patches = uint32(ring.number(0)-format.FirstPatches), ring.places(c.patches.pages())
 	root.Directory = make([]format.Extent, c.directoryPages())
 	for j := range root.Directory {
 		root.Directory[j] = c.pg.stood[j].at
@@ -195,15 +222,15 @@ func (c *Cut) Describe(root *format.Root) {
 // numbers: none when all are written.
 func (c *Cut) TakeDirectory(buf []byte, limit int) []uint32 {
 	c.taken = c.taken[:0]
-	for ; c.next < c.directoryPages()+c.elderPages() && len(c.taken) < limit; c.next++ {
-		j := c.next
-		if c.directoryPages() <= j {
-			j += format.FirstElders - c.directoryPages()
-		}
+	for ; c.next < c.directoryPages()+c.elderPages()+c.patches.pages() && len(c.taken) < limit; c.next++ {
+		j := c.directoryNumber(c.next)
 		if d := c.pg.directoryPage(j); d != nil && d.rewrite {
 			c.pg.putDirectory(buf[len(c.taken)*format.PageSize:][:format.PageSize], j)
 			c.taken = append(c.taken, uint32(j))
 		}
+	}
+	if len(c.taken) == 0 {
+		c.left.Store(0)
 	}
 	return c.taken
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/twinsan/twinsan/lsfs/format"
 )
 
-// directoryPage is a page of the page directory on a device. Pages of entries have numbers from 0 on, pages of elders
-// from format.FirstElders on.
+// directoryPage is a page of the page directory on a device. Pages of entries have numbers from 0 on, pages of patches
+// from format.FirstPatches on, and pages of elders from format.FirstElders on.
 type directoryPage struct {
 	at      format.Extent
 	rewrite bool // the running or next checkpoint writes it
@@ -16,14 +16,17 @@ type directoryPage struct {
 
 // directoryPage returns page j of the directory, or nil.
 func (pg *Pager) directoryPage(j int) *directoryPage {
-	if j < len(pg.stood) {
+	switch {
+	case j < len(pg.stood):
 		return &pg.stood[j]
-	}
-	if j < format.FirstElders {
-		return nil
-	}
-	if p := pg.families.part(j - format.FirstElders); p != nil {
-		return &p.directoryPage
+	case format.FirstElders <= j:
+		if p := pg.families.part(j - format.FirstElders); p != nil {
+			return &p.directoryPage
+		}
+	case format.FirstPatches <= j:
+		if i := pg.Patches.index(j); i < len(pg.Patches.pages) {
+			return &pg.Patches.pages[i].directoryPage
+		}
 	}
 	return nil
 }
@@ -45,6 +48,9 @@ func (pg *Pager) Directory() (list []DirectoryPlace) {
 	}
 	add(0, len(pg.stood))
 	add(format.FirstElders, len(pg.families.parts))
+	for i := range pg.Patches.pages {
+		add(pg.Patches.number(i), 1)
+	}
 	return list
 }
 
@@ -59,8 +65,11 @@ func (pg *Pager) DirectoryPage(j int) format.Extent {
 // RewriteDirectory makes a checkpoint write page j of the directory to another place, if the page is still at address
 // a.
 func (pg *Pager) RewriteDirectory(j int, a format.Addr) {
-	if d := pg.directoryPage(j); d != nil && d.at.Addr == a {
+	if d := pg.directoryPage(j); d != nil && d.at.Addr == a && !d.rewrite {
 		d.rewrite = true
+		if format.FirstPatches <= j && j < format.FirstElders {
+			pg.Patches.dirty.Add(1)
+		}
 	}
 }
 
@@ -73,9 +82,12 @@ func (pg *Pager) entryChanged(id uint32) {
 
 // putDirectory encodes page j of the directory.
 func (pg *Pager) putDirectory(page []byte, j int) {
-	if j < format.FirstElders {
+	switch ps := &pg.Patches; {
+	case j < format.FirstPatches:
 		format.PutDirPage(page, pg.entries(j))
-	} else {
+	case j < format.FirstElders:
+		ps.put(page, ps.index(j), ps.cut)
+	default:
 		format.PutElders(page, &pg.families.parts[j-format.FirstElders].stored)
 	}
 }
@@ -97,16 +109,19 @@ func (pg *Pager) Load(root *format.Root) []DirectoryPlace {
 			list = append(list, DirectoryPlace{format.FirstElders + n, x})
 		}
 	}
-	return list
+	return pg.Patches.loadRing(root, list)
 }
 
 // LoadDirectory loads the content of page j of the directory. With rewrite the next checkpoint writes that page to
 // another place.
 func (pg *Pager) LoadDirectory(j int, content []byte, rewrite bool) {
 	pg.directoryPage(j).rewrite = rewrite
-	if j < format.FirstElders {
+	switch {
+	case j < format.FirstPatches:
 		format.ParseDirPage(content, pg.entries(j))
-	} else {
+	case j < format.FirstElders:
+		pg.Patches.loadPage(j, content)
+	default:
 		format.ParseElders(content, &pg.families.parts[j-format.FirstElders].stored)
 	}
 }
@@ -143,6 +158,9 @@ func (pg *Pager) LoadPages(take func(format.Addr) bool) error {
 			pg.crowd.Store(max(pg.crowd.Load(), p.parents))
 		}
 		pg.nAlive.Add(1)
+	}
+	if err := pg.Patches.endLoad(); err != nil {
+		return err
 	}
 	return pg.loadFamilies()
 }

@@ -5,7 +5,8 @@
 // Pager is the type to know. A page has a number that never changes. The page directory says where the newest
 // checkpoint wrote the page, and how many places lead to it. Tree leads from an index to a place in a leaf. Needs
 // collects the pages that a change will use, so that they are read before the change is logged. Cut is the state that
-// a running checkpoint writes. Pages that were copied from each other may form a family (Siblings).
+// a running checkpoint writes. Pages that were copied from each other may form a family (Siblings). Patches
+// holds the small changes of pages, which a checkpoint writes in place of the pages.
 //
 // # Lock
 //

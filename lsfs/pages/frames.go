@@ -23,7 +23,7 @@ type marks struct {
 // frames is the memory for the content of pages. It grows by slabs up to its bound.
 type frames struct {
 	slabs  [][]byte
-	pageIn []uint32 // by frame: the page in it; 0: free, or content saved for a cut
+	pageIn []uint32 // by frame: the page in it; 0: free, patches, or content saved for a cut
 	slots  []Slots  // by frame, for identity pages
 	marks  []marks
 	spare  []uint32 // free frames
@@ -120,6 +120,7 @@ func (pg *Pager) alloc() uint32 {
 		}
 		if id != 0 {
 			pg.Evict(id)
+			pg.Patches.folder.evicted++
 		} else {
 			pg.addSlab()
 		}

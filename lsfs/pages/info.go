@@ -75,8 +75,11 @@ func (pg *Pager) Used() int64 { return int64(pg.n) - 1 - int64(len(pg.ids)) }
 // Pages counts the pages. This and the other numbers down to Reads need no lock.
 func (pg *Pager) Pages() int64 { return pg.nAlive.Load() }
 
-// DirtyPages counts the pages that changed since the last cut.
-func (pg *Pager) DirtyPages() int64 { return pg.nDirty.Load() }
+// DirtyPages counts the pages that changed since the last cut, and the pages of patches that are to be written. A page
+// that only got patches counts too: a replay has to read it, and may make it dirty.
+func (pg *Pager) DirtyPages() int64 {
+	return pg.nDirty.Load() + pg.Patches.fresh.Load() + pg.Patches.dirty.Load()
+}
 
 // DeadPages is the number of pages that were dropped since the last cut.
 func (pg *Pager) DeadPages() int64 { return pg.nDead.Load() }

@@ -10,10 +10,10 @@ import (
 
 // The life of a page in RAM:
 //
-//	clean    in a frame or not, as the directory says: may be evicted
+//	clean    in a frame or not, as the directory and its patches say: may be evicted
 //	dirty    changed since the last cut: stays
 //	cut      changed before the cut of the running checkpoint and not written yet.
-//	         The first change after the cut saves the frame in old; the checkpoint writes that
+//	         The first change after the cut saves a copy; the checkpoint writes that
 //	staged   copied into the checkpoint's buffer, whose commit is not durable yet
 //	dead     dropped since the last cut; its id is free after the next cut
 const (
@@ -37,9 +37,9 @@ const (
 )
 
 type page struct {
-	frame uint32 // 0: not resident
-	old   uint32 // saved content for the running checkpoint, 0: none
-	count uint16 // words that are not zero, or live entries; see counted
+	frame uint32      // 0: not resident
+	chain format.Link // the patches of a clean page
+	count uint16      // words that are not zero, or live entries; see counted
 	kind  format.PageKind
 	flags uint8
 	// parents is the number of pages and tree tops that lead here. A page of a map or a version tree with more than
@@ -60,9 +60,11 @@ type Pager struct {
 	stood []directoryPage // the pages of the directory, with their places
 
 	families families
+	Patches  Patches
 
 	frames
-	round uint64 // round of the committing role: pages held in it stay
+	saved map[uint32]uint32 // by page: the frame with its content for the running checkpoint
+	round uint64            // round of the committing role: pages held in it stay
 
 	nDirty   atomic.Int64
 	nDead    atomic.Int64 // dropped since the last cut
@@ -100,7 +102,8 @@ func New(mu *sync.RWMutex, disks Disks, bytes int64) *Pager {
 func (pg *Pager) clear() {
 	pg.ids, pg.dirty, pg.moved, pg.stood = nil, nil, nil, nil
 	pg.families.clear()
-	pg.frames = frames{max: pg.max}
+	pg.Patches.clear(pg)
+	pg.frames, pg.saved = frames{max: pg.max}, make(map[uint32]uint32)
 	pg.n, pg.round = 1, 1
 	for _, n := range []*atomic.Int64{&pg.nDirty, &pg.nDead, &pg.nUsed, &pg.nAlive, &pg.nEntries, &pg.nShared} {
 		n.Store(0)
@@ -148,6 +151,7 @@ func (pg *Pager) Hold(id uint32) {
 func (pg *Pager) NextRound() {
 	pg.round++
 	pg.letGo()
+	pg.Patches.beginRound()
 }
 
 // Round is the number of the round.
@@ -193,9 +197,10 @@ func (pg *Pager) Touch(id uint32) []byte {
 		if p.flags&cut != 0 {
 			f := pg.alloc()
 			copy(pg.mem(f), pg.mem(p.frame))
-			p.old = f
+			pg.saved[id] = f
 			p.flags &^= cut
 		}
+		pg.Patches.endChain(id)
 		p.flags |= dirty
 		pg.dirty = append(pg.dirty, id)
 		pg.nDirty.Add(1)
@@ -235,9 +240,10 @@ func (pg *Pager) Drop(id uint32) {
 		format.Invariant("REFS", "page %d is dropped but has %d parents", id, p.parents)
 	}
 	pg.Leave(id)
+	pg.Patches.endChain(id)
 	if p.frame != 0 {
 		if p.flags&cut != 0 {
-			p.old = p.frame // the checkpoint still writes it
+			pg.saved[id] = p.frame // the checkpoint still writes it
 			pg.pageIn[p.frame] = 0
 		} else {
 			pg.release(p.frame)
@@ -257,7 +263,14 @@ func (pg *Pager) Drop(id uint32) {
 	p.frame, p.count, p.parents, p.flags = 0, 0, 0, dead
 }
 
-// Install puts the content of a page into a frame.
+// Replace gives a missing page another content, and makes it dirty.
+func (pg *Pager) Replace(id uint32, content []byte) {
+	pg.Patches.endChain(id)
+	pg.Install(id, content)
+	pg.Touch(id)
+}
+
+// Install makes a missing page resident, from its stored form.
 func (pg *Pager) Install(id uint32, content []byte) {
 	pg.install(id, content, summaryOf(pg.page(id).kind, content))
 }
@@ -266,6 +279,7 @@ func (pg *Pager) install(id uint32, content []byte, s summary) {
 	f := pg.alloc()
 	copy(pg.mem(f), content)
 	pg.admit(id, f, s)
+	pg.Patches.churn.reads++
 }
 
 // summary is what a pager keeps beside the content of a page.
@@ -288,9 +302,13 @@ func summaryOf(kind format.PageKind, content []byte) (s summary) {
 	return s
 }
 
-// admit makes a page resident whose content is in a frame.
+// admit makes a page resident whose stored form is in a frame. s is the summary of that form.
 func (pg *Pager) admit(id, f uint32, s summary) {
 	p := pg.page(id)
+	if p.chain != 0 {
+		pg.Patches.Apply(id, pg.mem(f))
+		s = summaryOf(p.kind, pg.mem(f))
+	}
 	p.count, p.flags = s.count, p.flags&^unreadable|counted
 	pg.place(id, f, s.slots)
 }

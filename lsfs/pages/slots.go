@@ -16,13 +16,17 @@ type Slots struct {
 // SlotsOf sums up the content of an identity page.
 func SlotsOf(content []byte) (s Slots) {
 	for i := range format.EntriesPerPage {
-		e := format.EntryAt(content, i)
-		s.Newest = max(s.Newest, format.EntryGeneration(e))
-		if format.EntryAddr(e) != 0 {
-			s.Live |= 1 << i
-		}
+		s.set(i, format.EntryAt(content, i))
 	}
 	return s
+}
+
+// set notes the content of entry i.
+func (s *Slots) set(i int, entry []byte) {
+	s.Newest = max(s.Newest, format.EntryGeneration(entry))
+	if s.Live &^= 1 << i; format.EntryAddr(entry) != 0 {
+		s.Live |= 1 << i
+	}
 }
 
 // Describe says whether the summary holds for the content of a page.

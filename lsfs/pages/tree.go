@@ -214,29 +214,38 @@ func (pg *Pager) PutLeaf(t *Tree, i uint64, leaf uint32) {
 	}
 }
 
-// Occupy marks a slot of a resident identity page as live. The caller passes the highest generation that it has written
-// to the page.
-func (pg *Pager) Occupy(leaf uint32, slot uint64, generation uint16) {
-	p := pg.page(leaf)
-	p.count++
+// SetEntry sets the entry of a slot, whose leaf in t is resident. A leaf without live entries is deleted.
+func (pg *Pager) SetEntry(t *Tree, leaf uint32, slot uint64, entry *format.Line) {
+	p, i := pg.page(leaf), int(slot%format.EntriesPerPage)
+	if p.frame == 0 {
+		format.Invariant("REFS", "page %d is changed but not resident", leaf)
+	}
 	s := &pg.slots[p.frame]
-	s.Live |= 1 << (slot % format.EntriesPerPage)
+	if s.set(i, entry[:]); s.Live == 0 {
+		pg.Prune(t, EntryShift, slot)
+		return
+	}
+	p.count = s.Count()
+	pg.putLine(leaf, i, entry)
+}
+
+// SetGenerations gives all entries of a resident identity page one generation. None of them lives.
+func (pg *Pager) SetGenerations(leaf uint32, generation uint16) {
+	data := pg.Touch(leaf)
+	for i := range format.EntriesPerPage {
+		format.PutEntryGeneration(format.EntryAt(data, i), generation)
+	}
+	s := &pg.slots[pg.page(leaf).frame]
 	s.Newest = max(s.Newest, generation)
 }
 
-// Free records that a slot of a resident identity page is dead now. A page without live slots is deleted from t.
-func (pg *Pager) Free(t *Tree, leaf uint32, slot uint64) {
-	pg.slots[pg.page(leaf).frame].Live &^= 1 << (slot % format.EntriesPerPage)
-	pg.vacate(t, EntryShift, slot, leaf)
-}
-
-// vacate records that place i, in this leaf, is free now. A leaf without used places is deleted.
-func (pg *Pager) vacate(t *Tree, shift uint, i uint64, leaf uint32) {
+// vacate records that word i, in this leaf, is zero now. A leaf of zeros is deleted.
+func (pg *Pager) vacate(t *Tree, i uint64, leaf uint32) {
 	if p := pg.page(leaf); p.count > 1 {
 		p.count--
 		return
 	}
-	pg.Prune(t, shift, i)
+	pg.Prune(t, WordShift, i)
 }
 
 // Prune deletes the leaf of index i, which is empty, and the pages above it that become empty.
@@ -298,15 +307,14 @@ func (pg *Pager) SetWord(t *Tree, i, w uint64) (old uint64) {
 		if shared {
 			format.Invariant("REFS", "word %d of page %d is cleared but others see it", slot, leaf)
 		}
-		format.PutWord(pg.Touch(leaf), slot, 0)
-		pg.vacate(t, WordShift, i, leaf)
+		pg.putWord(leaf, slot, 0)
+		pg.vacate(t, i, leaf)
 		return old
 	}
 	leaf := pg.Ensure(t, WordShift, i, format.WordPage)
-	data := pg.Touch(leaf)
-	if old = format.Word(data, slot); old == 0 {
+	if old = format.Word(pg.Data(leaf), slot); old == 0 {
 		pg.page(leaf).count++
 	}
-	format.PutWord(data, slot, w)
+	pg.putWord(leaf, slot, w)
 	return old
 }

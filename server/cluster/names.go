@@ -66,6 +66,7 @@ const (
 	LevelHoles    = state.LevelHoles
 	LevelDoors    = state.LevelDoors
 	LevelFamilies = state.LevelFamilies
+	LevelPatches  = state.LevelPatches
 	LevelFilling  = state.LevelFilling
 
 	RoleData    = state.RoleData

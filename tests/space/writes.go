@@ -38,7 +38,7 @@ func writes(args []string) error {
 	f.StringVar(&c.profile, "cpuprofile", "", "file for a CPU profile of the measured overwrites, of the last size")
 	_ = f.Parse(args)
 	c.path = filepath.Join(*dir, "writes")
-	fmt.Println("| GiB | CPU, us | pages read | blocks | log records | identities | maps | directory, root " +
+	fmt.Println("| GiB | CPU, us | pages read | blocks | log records | identities | maps | directory, patches, root " +
 		"| parity | moved | all bytes | replayed | start, s | its CPU, s |")
 	fmt.Println("|" + strings.Repeat(" ---: |", 14))
 	for _, size := range strings.Split(*sizes, ",") {
@@ -216,7 +216,7 @@ const (
 	wroteBlocks  = iota // new blocks
 	wroteRecords        // headers and records of the log
 	wrotePages          // pages of identities, maps and version trees
-	wroteRoot           // pages of the directory, roots, superblocks
+	wroteRoot           // pages of the directory and of patches, roots, superblocks
 	wroteParity         // headers and parity of the commits of checkpoints
 	wroteMoved          // by the cleaner
 	wroteKinds

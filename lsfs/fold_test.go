@@ -1,0 +1,215 @@
+package lsfs
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/twinsan/twinsan/lsfs/device/devicetest"
+	"github.com/twinsan/twinsan/lsfs/format"
+	"github.com/twinsan/twinsan/vol"
+)
+
+// patchedPool is a pool whose volume was written as a whole, and is overwritten at random.
+type patchedPool struct {
+	*rig
+	t    *testing.T
+	s    *Store
+	rng  *rand.Rand
+	seq  vol.Seq
+	want []uint64
+}
+
+const patchedBlocks = 8192
+
+func newPatchedPool(t *testing.T, rootVersion uint32) *patchedPool {
+	x := &patchedPool{rig: newRig(t, 1, 64<<20), t: t, rng: testRand(1), want: make([]uint64, patchedBlocks)}
+	x.opts = func(c *Config) { c.ScrubInterval, c.MergeInterval, c.RootVersion = -1, -1, rootVersion }
+	x.configure()
+	x.s = x.start()
+	t.Cleanup(func() { mustClose(t, x.s) })
+	mustCreate(t, x.s, 1, patchedBlocks)
+	fill(newClient(t, x.s), 1, &x.seq, patchedBlocks, func(i uint64) []byte {
+		x.want[i] = i + 1
+		return small(i + 1)
+	})
+	x.overwrite(0)
+	return x
+}
+
+// overwrite writes n blocks, and takes a checkpoint. It returns how many pages of maps and identities were written.
+func (x *patchedPool) overwrite(n int) int64 {
+	c, before := newClient(x.t, x.s), x.s.stats.checkpoint.pages.Load()
+	for range n {
+		x.seq++
+		at := x.rng.IntN(patchedBlocks)
+		x.want[at] = patchedBlocks + uint64(x.seq)
+		c.must(c.write(1, x.seq, vol.BlockNo(at), small(x.want[at])))
+	}
+	if err := x.s.checkpoint(); err != nil {
+		x.t.Fatal(err)
+	}
+	return x.s.stats.checkpoint.pages.Load() - before
+}
+
+// patchesOf lists where the pages of patches stand.
+func patchesOf(s *Store) (list []format.Addr) {
+	for _, d := range (core{s}).directory() {
+		if format.FirstPatches <= d.Number && d.Number < format.FirstElders {
+			list = append(list, d.Addr)
+		}
+	}
+	return list
+}
+
+// powerCut starts the store anew.
+func (x *patchedPool) powerCut() {
+	x.rig = x.crash(devicetest.CrashOptions{})
+	mustClose(x.t, x.s)
+	x.s = x.start()
+}
+
+func (x *patchedPool) mustHold() {
+	x.t.Helper()
+	mustEqualAs(x.t, x.s.Volume(1), x.want, small)
+	mustCheck(x.t, x.s)
+}
+
+// TestPatchesSparePages: a pool gets patches when its roots may hold them, and not before. From then on its checkpoints
+// write few pages, also after the ring has gone round.
+func TestPatchesSparePages(t *testing.T) {
+	t.Parallel()
+	x := newPatchedPool(t, format.RootOfFamilies)
+	const rounds, writes = 60, 100
+	whole, patched := x.overwrite(writes), int64(0)
+	x.s.RaiseRoot(format.RootOfPatches)
+	for range rounds {
+		patched += x.overwrite(writes)
+	}
+	if whole < writes/2 || patched/rounds > whole/5 {
+		t.Errorf("a checkpoint writes %d pages with patches, and %d without", patched/rounds, whole)
+	}
+	x.powerCut()
+	x.mustHold()
+}
+
+// TestScrubSeesPatches: a scrub reads leaves past the frames, and must not count the references of their stored forms.
+func TestScrubSeesPatches(t *testing.T) {
+	t.Parallel()
+	x := newPatchedPool(t, 0)
+	x.overwrite(100)
+	forgetPages(x.s)
+	if found := mustScrub(t, x.s); found.Counters != 0 || found.Damaged != 0 {
+		t.Errorf("%+v", found)
+	}
+	x.mustHold()
+}
+
+// TestCloseFolds: a store that closes leaves no patches, not even those of pages that it has to read.
+func TestCloseFolds(t *testing.T) {
+	t.Parallel()
+	x := newPatchedPool(t, 0)
+	x.overwrite(100)
+	if x.powerCut(); len(patchesOf(x.s)) == 0 {
+		t.Fatal("there are no patches")
+	}
+	mustClose(t, x.s)
+	if x.s = x.start(); len(patchesOf(x.s)) > 0 {
+		t.Error("patches are left")
+	}
+	x.mustHold()
+}
+
+// TestCloseBesideUnreadablePage: folding reads such a page once, and keeps its patches for the day when it is back.
+func TestCloseBesideUnreadablePage(t *testing.T) {
+	t.Parallel()
+	x := newPatchedPool(t, 0)
+	x.overwrite(200)
+	<-x.s.filled
+	leaf, _, _, _ := x.s.pg.LeafOf(x.s.Volume(1).mapTree, 0)
+	x.spoilPage(x.s, leaf)
+	forgetPages(x.s)
+	mustClose(t, x.s)
+	if n := x.s.stats.damage.checksums.Load(); n == 0 || n > 2 {
+		t.Errorf("the page was found damaged %d times", n)
+	}
+	x.s = x.start()
+	x.spoilPage(x.s, leaf) // flips the same bits back
+	x.mustHold()
+}
+
+// TestDamagedPatches damages a page of patches. A start makes it again from parity, or without that goes back to the
+// checkpoint before. A scrub writes it anew from RAM.
+func TestDamagedPatches(t *testing.T) {
+	t.Parallel()
+	for _, way := range []string{"parity", "previous root", "scrub"} {
+		t.Run(way, func(t *testing.T) {
+			x := newPatchedPool(t, 0)
+			x.overwrite(100)
+			at := patchesOf(x.s)[0]
+			if way != "parity" {
+				x.spoilParity(x.s, at)
+			}
+			if way != "previous root" {
+				x.overwrite(10) // both roots name the page
+			}
+			_, off := x.s.segs.Locate(at)
+			x.disks["disk0"].FlipBit(off, 3)
+			if way == "scrub" {
+				mustScrub(t, x.s)
+			}
+			x.powerCut()
+			if x.overwrite(0); slices.Contains(patchesOf(x.s), at) {
+				t.Error("the damaged page stays in use")
+			}
+			x.mustHold()
+		})
+	}
+}
+
+// TestCheckComparesPatches: a check finds a page in RAM that a start would not get again.
+func TestCheckComparesPatches(t *testing.T) {
+	t.Parallel()
+	x := newPatchedPool(t, 0)
+	x.overwrite(10)
+	x.s.segs.Change(func() { x.s.pg.Data(x.s.volumes[1].versions.Top)[1]++ })
+	if r, err := x.s.Check(context.Background()); err != nil || r.Count != 1 {
+		t.Errorf("%+v: %v", r, err)
+	}
+}
+
+// TestRoomForSparedPages: a start from the previous root may have to write the pages that the newest one has patches
+// for. That room is kept until the next checkpoint.
+func TestRoomForSparedPages(t *testing.T) {
+	t.Parallel()
+	x := newPatchedPool(t, 0)
+	x.overwrite(100)
+	kept := x.s.unwritten()
+	if x.overwrite(0); kept < x.s.unwritten()+pageBytes(50) {
+		t.Errorf("%d bytes are kept, and %d after another checkpoint", kept, x.s.unwritten())
+	}
+}
+
+// TestCheapCheckpoint: many patched pages make a checkpoint due, unless it would write many others.
+func TestCheapCheckpoint(t *testing.T) {
+	t.Parallel()
+	x := newPatchedPool(t, 0)
+	x.s.enter()
+	x.s.queue.mu.Lock()
+	x.s.patchedMost = 40
+	x.s.queue.mu.Unlock()
+	x.s.leave()
+	unasked := func() int64 {
+		before := x.s.Checkpoints()
+		x.overwrite(100)
+		return int64(x.s.Checkpoints()-before) - 1
+	}
+	if unasked() == 0 {
+		t.Error("no checkpoint was due")
+	}
+	x.s.ckpt.rootBytes.Store(1 << 20)
+	if n := unasked(); n > 0 {
+		t.Errorf("%d checkpoints with a large root", n)
+	}
+}

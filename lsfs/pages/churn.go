@@ -1,0 +1,18 @@
+package pages
+
+// churn tells whether pages leave RAM soon after they have come. Patches do not pay then: few pages get a second one,
+// and many would be read again only to be folded.
+type churn struct {
+	high           bool
+	changes, reads int // of lines and of pages, since high was set
+}
+
+// changesPerRead: with fewer changes of lines for each page that is read, churn is high. A random write makes four.
+const changesPerRead = 16
+
+// judge sets high anew, once the counts are large enough. Reads do not matter while all pages fit the frames.
+func (c *churn) judge(pages, frames int) {
+	if frames <= c.changes+c.reads*changesPerRead {
+		*c = churn{high: frames < pages && c.changes < c.reads*changesPerRead}
+	}
+}

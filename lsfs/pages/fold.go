@@ -1,0 +1,89 @@
+package pages
+
+// folder keeps the ring of patches short. To fold a page is to make it dirty, so that the next checkpoint writes it
+// with its patches in it. A hand folds band after band, round and round. So a checkpoint writes neighbours side by side
+// and changes few pages of the directory, and the segments of the last lap become empty without the cleaner.
+//
+// The hand makes a lap while most of the ring's limit is filled. It also makes one while a quarter of the frames get
+// other pages, because an evicted page has to be read before it is folded.
+type folder struct {
+	hand int     // the next band
+	due  float64 // part of a lap that the hand is behind
+
+	// News for due.
+	grown   int  // pages of the ring
+	evicted int  // pages
+	late    bool // the ring was nearly full at a cut, so its growth may not drive the hand
+}
+
+const (
+	// Of ringParts parts of the ring's limit, a lap takes lapParts. The rest is for the time until a checkpoint frees
+	// the ring's start. Beyond lateParts the hand is late.
+	ringParts, lapParts, lateParts = 16, 13, 15
+	// lateLap is the part of a lap that a late hand makes for each checkpoint, at least.
+	lateLap = 1.0 / 8
+	// foldBands bounds the bands of one call of Fold, and foldReads the pages that it asks for: operations wait
+	// meanwhile.
+	foldBands, foldReads = 64, 32
+)
+
+// Fold folds the pages that are due, at most so many, and says whether it is done. It stops before a band with pages
+// that are not in RAM, and collects some of these in needs. If such a page is unreadable, Fold is done: the ring cannot
+// get shorter, so it fills up and takes no more.
+func (ps *Patches) Fold(most int, needs *Needs) (done bool) {
+	f := &ps.folder
+	if ps.chains == 0 {
+		*f = folder{hand: f.hand}
+		return true
+	}
+	f.reckon(ps.ringLimit(), ps.pg.max)
+	step := 1 / float64(len(ps.bands))
+	for range foldBands {
+		n := ps.bands[f.hand].chains
+		if f.due < step/2 || most < n || n > 0 && !ps.foldBand(uint32(f.hand), needs) {
+			break
+		}
+		most -= n
+		f.hand, f.due = (f.hand+1)%len(ps.bands), f.due-step
+	}
+	return f.due < step/2
+}
+
+// BeginLap makes all pages due for Fold.
+func (ps *Patches) BeginLap() { ps.folder.due = 1 }
+
+// reckon adds the news to due.
+func (f *folder) reckon(ringLimit, frames int) {
+	f.due += float64(f.grown*ringParts)/float64(max(ringLimit, 1)*lapParts) + 4*float64(f.evicted)/float64(frames)
+	if f.late {
+		f.due = max(f.due, 0) + lateLap
+	}
+	*f = folder{hand: f.hand, due: min(f.due, 1)}
+}
+
+// foldBand folds all pages of a band or none: the start of the ring moves on only if no chain of a band is left.
+func (ps *Patches) foldBand(n uint32, needs *Needs) bool {
+	var ids [bandPages]uint32
+	ready := ids[:0]
+	for id := n * bandPages; id < min((n+1)*bandPages, ps.pg.n); id++ {
+		switch p := ps.pg.page(id); {
+		case p.chain == 0:
+		case p.frame != 0:
+			ps.pg.use(p.frame) // it should stay until the others are read
+			ready = append(ready, id)
+		case p.flags&unreadable != 0:
+			needs.Reset()
+			ps.folder.due = 0
+			return false
+		case len(needs.Missing) < foldReads:
+			needs.Add(id)
+		}
+	}
+	if len(needs.Missing) > 0 {
+		return false
+	}
+	for _, id := range ready {
+		ps.pg.Touch(id)
+	}
+	return true
+}

@@ -1,0 +1,85 @@
+package pages
+
+import (
+	"fmt"
+
+	"github.com/twinsan/twinsan/lsfs/format"
+)
+
+// loadRing makes the ring that a root describes, still without content, and appends its pages to list.
+func (ps *Patches) loadRing(root *format.Root, list []DirectoryPlace) []DirectoryPlace {
+	r := &ps.ring
+	r.first = uint64(root.PatchesFrom) * format.PageSize
+	r.end, r.pages = r.first, make([]ringPage, len(root.Patches))
+	for i, x := range root.Patches {
+		r.pages[i].at = x
+		list = append(list, DirectoryPlace{r.number(i), x})
+	}
+	return list
+}
+
+// loadPage loads the content of one page of the ring.
+func (ps *Patches) loadPage(j int, content []byte) {
+	f := ps.pg.alloc()
+	copy(ps.pg.mem(f), content)
+	ps.pages[ps.index(j)].frame = f
+}
+
+// loadChains gives each page its chain from the loaded ring. It returns for each page the page of the ring on which the
+// chain begins, counted from 1. That is 0 if the chain begins before the ring, which only void chains may.
+func (ps *Patches) loadChains() (begins []uint16, err error) {
+	begins = make([]uint16, ps.pg.n)
+	for i := range ps.pages {
+		ps.end = ps.first + uint64(i)*format.PageSize
+		for row := format.Patch(ps.from(ps.end)); ; {
+			n, err := row.Check()
+			if err != nil {
+				return nil, fmt.Errorf("page directory: %w", err)
+			}
+			if n == 0 {
+				break
+			}
+			h := row.Head()
+			if ps.pg.n <= h.Page {
+				return nil, fmt.Errorf("page directory: a patch of unknown page %d: %w", h.Page, format.ErrInvalid)
+			}
+			p := ps.pg.page(h.Page)
+			if h.Previous != p.chain {
+				begins[h.Page] = 0
+			} else if h.Previous == 0 {
+				begins[h.Page] = uint16(i + 1)
+			}
+			if p.chain = h.Previous.Then(ps.end); h.Line == format.VoidLine {
+				p.chain = 0
+			}
+			row, ps.end = row[n:], ps.end+uint64(n)
+		}
+	}
+	return begins, nil
+}
+
+// endLoad makes the chains of the loaded ring those of the loaded pages.
+func (ps *Patches) endLoad() error {
+	if ps.cut = ps.end; len(ps.pages) == 0 {
+		return nil
+	}
+	begins, err := ps.loadChains()
+	if err != nil {
+		return err
+	}
+	for id := uint32(1); id < ps.pg.n; id++ {
+		p := ps.pg.page(id)
+		if p.chain == 0 {
+			continue
+		}
+		// CHECKED: no page is used with a part of its patches.
+		if begins[id] == 0 || p.flags&alive == 0 {
+			return fmt.Errorf("page directory: the patches of page %d do not fit it: %w", id, format.ErrInvalid)
+		}
+		ps.beginChain(id, ps.first+uint64(begins[id]-1)*format.PageSize)
+		p.count = uint16(ps.patch(p.chain).Head().Live)
+	}
+	ps.cut = ps.end
+	ps.folder.hand, _ = ps.oldest()
+	return nil
+}
