@@ -14,6 +14,7 @@ import (
 	"sync"
 
 	"github.com/twinsan/twinsan/dedup"
+	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/server/iscsi"
 	"github.com/twinsan/twinsan/server/scsi"
 	"github.com/twinsan/twinsan/server/scsi/memlu"
@@ -21,8 +22,9 @@ import (
 
 // The bare mirror is an iSCSI target that does the least for a write that twinsan's promises need. An owner takes the
 // fingerprint and checksum of each block, tries to compress it, and sends it to a replica over TLS. Both append it to
-// their disks durably, and then the host gets its answer. There are no maps, no references, no cleaner and no leases,
-// and nothing can be read back. So its rates show what this machine leaves for a target that mirrors.
+// their disks durably, and then the host gets its answer. There are no maps, no references, no cleaner and no leases.
+// A read gets whatever stands at its offset on the owner's disk, with one read and no cache. So its rates show what
+// this machine leaves for a target that mirrors.
 
 const bareName = "iqn.2026-11.io.twinsan:bare"
 
@@ -54,7 +56,8 @@ func playOwner(parent net.Conn, disks []string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, replica.end()) }()
-	v := &bareVolume{LU: memlu.New(1 << 40)}
+	v := &bareVolume{LU: memlu.New(1 << 40), reads: device.NewReadPool(0)}
+	defer v.reads.Close()
 	v.reducers.New = func() any { return &bareReducer{Reducer: dedup.NewReducer(dedup.Key{})} }
 	if v.link, err = openLink(replica); err != nil {
 		return err
@@ -108,11 +111,12 @@ func playReplica(owner net.Conn, disk string) error {
 	return <-ended
 }
 
-// bareVolume is the owner's volume. The volume in memory answers all requests but writes.
+// bareVolume is the owner's volume. The volume in memory answers all requests but reads and writes.
 type bareVolume struct {
 	*memlu.LU
 	local    *bareCopy
 	link     *bareLink
+	reads    *device.ReadPool
 	answer   func() // sends the responses of completed requests
 	reducers sync.Pool
 
@@ -156,12 +160,30 @@ func (v *bareVolume) export() (*iscsi.Target, error) {
 	return t, t.Start(context.Background())
 }
 
-// Submit implements scsi.Volume. Rows write whole blocks only.
+// TryRead implements scsi.Volume.
+func (v *bareVolume) TryRead(uint64, []byte) bool { return false }
+
+// Submit implements scsi.Volume. Rows read and write whole blocks only.
 func (v *bareVolume) Submit(r *scsi.Request) {
-	if r.Op != scsi.OpWrite {
+	switch r.Op {
+	case scsi.OpRead:
+		go v.read(r)
+	case scsi.OpWrite:
+		v.write(r)
+	default:
 		v.LU.Submit(r)
-		return
 	}
+}
+
+// read reads straight into the answer, and takes its checksum.
+func (v *bareVolume) read(r *scsi.Request) {
+	r.Err = v.reads.ReadAt(v.local.disk, r.Data, int64(r.Off))
+	_ = dedup.Sum(r.Data)
+	r.Done(r)
+	v.answer()
+}
+
+func (v *bareVolume) write(r *scsi.Request) {
 	reducer := v.reducers.Get().(*bareReducer)
 	reducer.reduce(r.Data)
 	v.reducers.Put(reducer)

@@ -101,7 +101,7 @@ func main() {
 	flag.BoolVar(&b.noOurs, "peer-only", false, "leave twinsan out")
 	flag.BoolVar(&b.profile, "profile", false, "save a CPU profile of the owner in the first round of each row")
 	flag.StringVar(&b.tree, "tree", "/usr/bin", "directory with files for the rows \"transfers\"")
-	flag.BoolVar(&b.withBare, "bare", false, "measure writes on the bare mirror too, which has no metadata")
+	flag.BoolVar(&b.withBare, "bare", false, "measure rows with writes on the bare mirror too, which has no metadata")
 	flag.StringVar(&b.beforeBinary, "before", "", "another build of twinsan, to measure in turn with -binary")
 	flag.Int64Var(&b.largeGiB, "large-gib", 64, "size of the volume, with -rows sizes and absence-large")
 	flag.Var(&b.metadataRAM, "metadata-ram", "RAM of each node for metadata, with -rows sizes and absence-large "+

@@ -53,7 +53,8 @@ func (b *bench) targets() []target {
 		all = append(all, clusterTargets(ours+", before", b.before, b.beforeVolume)...)
 	}
 	if b.bare != nil {
-		all = append(all, target{label: bareLabel, url: b.bare.URL, pids: b.bare.PIDs, only: writes})
+		all = append(all, target{label: bareLabel, url: b.bare.URL, pids: b.bare.PIDs, only: writes},
+			target{label: bareLabel + ", direct", url: b.bare.URL, pids: b.bare.PIDs, only: mixed})
 	}
 	if b.peer != nil {
 		pid := fmt.Sprint(b.peer.PID)
