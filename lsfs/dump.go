@@ -138,6 +138,7 @@ func (d *dumper) root() {
 	for _, x := range s.ckpt.rootAt {
 		fmt.Fprintf(d.w, "  part at %s, %d bytes, checksum %08x\n", place(x.Addr), x.Len, x.Sum)
 	}
+	fmt.Fprintf(d.w, "root version: %d\n", s.ckpt.version.Load())
 	p := s.log.position()
 	fmt.Fprintf(d.w, "log: last commit %d, goes on in segment %d\n", p.Seq, p.Next)
 	fmt.Fprintf(d.w, "pages: %d in use, %d ids, directory of %d pages\n", s.pg.Pages(), s.pg.End()-1,

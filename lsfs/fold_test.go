@@ -1,13 +1,13 @@
 package lsfs
 
 import (
-	"context"
 	"math/rand/v2"
 	"slices"
 	"testing"
 
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
 	"github.com/twinsan/twinsan/lsfs/format"
+	"github.com/twinsan/twinsan/lsfs/pages"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -24,7 +24,7 @@ type patchedPool struct {
 const patchedBlocks = 8192
 
 func newPatchedPool(t *testing.T, rootVersion uint32) *patchedPool {
-	x := &patchedPool{rig: newRig(t, 1, 64<<20), t: t, rng: testRand(1), want: make([]uint64, patchedBlocks)}
+	x := &patchedPool{rig: newRig(t, 1, 256<<20), t: t, rng: testRand(1), want: make([]uint64, patchedBlocks)}
 	x.opts = func(c *Config) { c.ScrubInterval, c.MergeInterval, c.RootVersion = -1, -1, rootVersion }
 	x.configure()
 	x.s = x.start()
@@ -168,13 +168,54 @@ func TestDamagedPatches(t *testing.T) {
 	}
 }
 
+// TestLostPatches: a pool does not open without a page of patches that both roots name, and a salvage keeps its blocks.
+func TestLostPatches(t *testing.T) {
+	t.Parallel()
+	x := newPatchedPool(t, 0)
+	x.overwrite(100)
+	x.overwrite(10)
+	at, crashed := patchesOf(x.s)[0], x.crash(devicetest.CrashOptions{})
+	crashed.spoilParity(x.s, at)
+	_, off := x.s.segs.Locate(at)
+	crashed.disks["disk0"].FlipBit(off, 3)
+	if _, err := Open(t.Context(), crashed.cfg); !unreadable(err) {
+		t.Fatalf("the start: %v", err)
+	}
+	if report, err := Salvage(t.Context(), crashed.cfg, false, nil); err != nil || report.Blocks < patchedBlocks {
+		t.Errorf("the salvage: %+v, %v", report, err)
+	}
+}
+
+// foldedSince is a store whose directory was listed before its patches were folded.
+type foldedSince struct {
+	core
+	listed []pages.DirectoryPlace
+}
+
+func (f foldedSince) directory() []pages.DirectoryPlace { return f.listed }
+
+// TestScrubBesideFolding: pages of patches that leave the directory during a scrub are no damage.
+func TestScrubBesideFolding(t *testing.T) {
+	t.Parallel()
+	x := newPatchedPool(t, 0)
+	x.overwrite(100)
+	x.s.rooms().phases.pages.core = foldedSince{core{x.s}, core{x.s}.directory()}
+	x.s.enter()
+	x.s.ckpt.foldAll()
+	x.s.leave()
+	x.overwrite(0)
+	if found := mustScrub(t, x.s); found.Damaged != 0 {
+		t.Errorf("%+v", found)
+	}
+}
+
 // TestCheckComparesPatches: a check finds a page in RAM that a start would not get again.
 func TestCheckComparesPatches(t *testing.T) {
 	t.Parallel()
 	x := newPatchedPool(t, 0)
 	x.overwrite(10)
 	x.s.segs.Change(func() { x.s.pg.Data(x.s.volumes[1].versions.Top)[1]++ })
-	if r, err := x.s.Check(context.Background()); err != nil || r.Count != 1 {
+	if r, err := x.s.Check(t.Context()); err != nil || r.Count != 1 {
 		t.Errorf("%+v: %v", r, err)
 	}
 }

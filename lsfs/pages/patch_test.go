@@ -208,14 +208,17 @@ func TestNoPatchesInChurn(t *testing.T) {
 	}
 }
 
-// TestLongChangeIsNoPatch: a page becomes dirty if one round changes it line after line.
+// TestLongChangeIsNoPatch: a page becomes dirty if one round changes it line after line. Until then it is held, and it
+// counts once.
 func TestLongChangeIsNoPatch(t *testing.T) {
 	x := newPatching(t, 100)
 	leaf := x.set(0, true)
 	line := x.want[0]
 	for slot := uint64(1); slot <= streakMax; slot++ {
-		if x.SetEntry(&x.tree, leaf, slot, &line); x.Info(leaf).Dirty != (slot == streakMax) {
-			t.Errorf("after %d changes: %+v", slot+1, x.Info(leaf))
+		x.Evict(leaf)
+		x.SetEntry(&x.tree, leaf, slot, &line)
+		if x.Info(leaf).Dirty != (slot == streakMax) || x.DirtyPages() != 2 { // with a page of patches
+			t.Errorf("after %d changes %d pages are dirty: %+v", slot+1, x.DirtyPages(), x.Info(leaf))
 		}
 	}
 }

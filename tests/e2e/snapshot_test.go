@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twinsan/twinsan/lsfs/format"
 	"github.com/twinsan/twinsan/tests/lab"
 )
 
@@ -68,12 +69,14 @@ func (r *rig) live() (n int64) {
 	return n
 }
 
-// hasFamilies says whether leaves share references in the pool of a node that does not run.
-func (r *rig) hasFamilies(node string) bool {
+// hasNewestFormat says whether the pool of a node that does not run has the newest root version, and leaves that share
+// references.
+func (r *rig) hasNewestFormat(node string) bool {
 	r.Helper()
 	out, err := lab.Run(r.ctx, *program, "store", "dump", "--config", filepath.Join(r.c.Dir, node, "twinsan.toml"))
 	r.must(err, "store dump")
-	return strings.Contains(string(out), "families: ")
+	return strings.Contains(string(out), "families: ") &&
+		strings.Contains(string(out), fmt.Sprintln("root version:", format.RootVersion))
 }
 
 // TestSnapshot takes snapshots of two volumes at one moment under verified load, while owners are
@@ -146,8 +149,8 @@ func TestSnapshot(t *testing.T) {
 		r.must(r.c.CheckEqual(r.ctx, name), "check %s", name)
 	}
 	r.demo("stop", "b")
-	if !r.hasFamilies("b") {
-		t.Error("the leaves that were copied for the snapshots share no references")
+	if !r.hasNewestFormat("b") {
+		t.Error("the root is old, or the leaves that were copied for the snapshots share no references")
 	}
 	r.demo("start", "b")
 	r.must(r.c.WaitHealthy(r.ctx, 2*time.Minute), "b is back")

@@ -103,7 +103,7 @@ func TestUpgrade(t *testing.T) {
 		// reason.
 		r.cli("node", "maintenance", "b", "enter")
 		r.demo("stop", "b")
-		if !r.hasFamilies("b") {
+		if !r.hasNewestFormat("b") {
 			t.Error("the pool does not use the new level")
 		}
 		r.c.Binary = older
