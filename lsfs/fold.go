@@ -64,7 +64,7 @@ func (c *checkpointer) fold() (done bool) {
 func (c *checkpointer) foldAll() {
 	s := c.s
 	s.mu.Lock()
-	s.pg.Patches.BeginLap()
+	s.pg.Patches.BeginPass()
 	band := min(s.pg.Patches.Pages(), format.DirEntriesPerPage) // the most pages that are folded in one step
 	s.mu.Unlock()
 	for began := time.Now(); band > 0 && time.Since(began) < foldTime; {

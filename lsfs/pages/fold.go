@@ -1,27 +1,32 @@
 package pages
 
+import "github.com/twinsan/twinsan/lsfs/format"
+
 // folder keeps the ring of patches short. To fold a page is to make it dirty, so that the next checkpoint writes it
 // with its patches in it. A hand folds band after band, round and round. So a checkpoint writes neighbours side by side
 // and changes few pages of the directory, and the segments of the last lap become empty without the cleaner.
 //
 // The hand makes a lap while most of the ring's limit is filled. It also makes one while a quarter of the frames get
 // other pages, because an evicted page has to be read before it is folded.
+//
+// The ring may fill up all the same: its limit falls, or a start has only guessed where the hand was. Then one pass
+// over all bands folds those with the oldest chains.
 type folder struct {
 	hand int     // the next band
 	due  float64 // part of a lap that the hand is behind
 
 	// News for due.
-	grown   int  // pages of the ring
-	evicted int  // pages
-	late    bool // the ring was nearly full at a cut, so its growth may not drive the hand
+	grown   int // pages of the ring
+	evicted int // pages
+
+	pass   int    // bands that the pass has still to look at; it goes down
+	before uint64 // it folds those with a chain from before this place
 }
 
 const (
 	// Of ringParts parts of the ring's limit, a lap takes lapParts. The rest is for the time until a checkpoint frees
-	// the ring's start. Beyond lateParts the hand is late.
-	ringParts, lapParts, lateParts = 16, 13, 15
-	// lateLap is the part of a lap that a late hand makes for each checkpoint, at least.
-	lateLap = 1.0 / 8
+	// the ring's start. A cut beyond lateParts begins a pass, which frees passParts.
+	ringParts, lapParts, lateParts, passParts = 16, 13, 15, 2
 	// foldBands bounds the bands of one call of Fold, and foldReads the pages that it asks for: operations wait
 	// meanwhile.
 	foldBands, foldReads = 64, 32
@@ -38,27 +43,38 @@ func (ps *Patches) Fold(most int, needs *Needs) (done bool) {
 	}
 	f.reckon(ps.ringLimit(), ps.pg.max)
 	step := 1 / float64(len(ps.bands))
-	for range foldBands {
-		n := ps.bands[f.hand].chains
-		if f.due < step/2 || most < n || n > 0 && !ps.foldBand(uint32(f.hand), needs) {
-			break
-		}
-		most -= n
-		f.hand, f.due = (f.hand+1)%len(ps.bands), f.due-step
+	fold := func(n int) bool {
+		chains := ps.bands[n].chains
+		most -= chains
+		return chains == 0 || 0 <= most && ps.foldBand(uint32(n), needs)
 	}
-	return f.due < step/2
+	for range foldBands {
+		switch {
+		case f.pass > 0 && (f.before <= ps.bands[f.pass-1].since || fold(f.pass-1)):
+			f.pass--
+		case f.pass == 0 && step/2 <= f.due && fold(f.hand):
+			f.hand, f.due = (f.hand+1)%len(ps.bands), f.due-step
+		default:
+			return f.pass == 0 && f.due < step/2
+		}
+	}
+	return false
 }
 
-// BeginLap makes all pages due for Fold.
-func (ps *Patches) BeginLap() { ps.folder.due = 1 }
+// BeginPass makes all pages due for Fold.
+func (ps *Patches) BeginPass() { ps.folder.pass, ps.folder.before = len(ps.bands), ps.end }
+
+// passIfLate begins a pass if a cut needs nearly all of the ring's limit.
+func (ps *Patches) passIfLate(needed stretch) {
+	if f := &ps.folder; f.pass == 0 && ps.ringLimit()*lateParts/ringParts < needed.pages() {
+		f.pass, f.before = len(ps.bands), needed.from+uint64(needed.pages()*passParts/ringParts+1)*format.PageSize
+	}
+}
 
 // reckon adds the news to due.
 func (f *folder) reckon(ringLimit, frames int) {
 	f.due += float64(f.grown*ringParts)/float64(max(ringLimit, 1)*lapParts) + 4*float64(f.evicted)/float64(frames)
-	if f.late {
-		f.due = max(f.due, 0) + lateLap
-	}
-	*f = folder{hand: f.hand, due: min(f.due, 1)}
+	f.due, f.grown, f.evicted = min(f.due, 1), 0, 0
 }
 
 // foldBand folds all pages of a band or none: the start of the ring moves on only if no chain of a band is left.
@@ -73,7 +89,7 @@ func (ps *Patches) foldBand(n uint32, needs *Needs) bool {
 			ready = append(ready, id)
 		case p.flags&unreadable != 0:
 			needs.Reset()
-			ps.folder.due = 0
+			ps.folder.due, ps.folder.pass = 0, 0
 			return false
 		case len(needs.Missing) < foldReads:
 			needs.Add(id)

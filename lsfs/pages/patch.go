@@ -223,7 +223,7 @@ func (ps *Patches) beginCut() (needed, unwritten stretch) {
 	if ps.cut < ps.end {
 		unwritten = stretch{max(needed.from, pageStart(ps.cut)), ps.end}
 	}
-	ps.folder.late = ps.ringLimit()*lateParts/ringParts < needed.pages()
+	ps.passIfLate(needed)
 	ps.ended, ps.cut = ps.ended[:0], ps.end
 	ps.fresh.Store(0)
 	ps.dirty.Store(0)

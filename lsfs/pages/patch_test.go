@@ -33,7 +33,7 @@ func newPatching(t *testing.T, leaves uint64) *patching {
 		disk: &inRuns{memory: &memory{pages: map[format.Addr][]byte{}, next: format.MakeAddr(1, 0)}}}
 	x.use(New(new(sync.RWMutex), x.disk, 0))
 	t.Cleanup(func() { x.Close() })
-	const start = (format.PatchPages - testRing) * format.PageSize
+	const start = (format.PatchPages - 4) * format.PageSize
 	x.Patches.first, x.Patches.end, x.Patches.cut = start, start, start
 	for i := range leaves {
 		if x.set(i<<EntryShift, true); x.DirtyPages() > slabFrames/2 {
@@ -128,7 +128,7 @@ func TestPatchModel(t *testing.T) {
 	}
 	patched := 0
 	for round := range 60 {
-		for range x.rng.IntN(1 << x.rng.IntN(12)) {
+		for range x.rng.IntN(1 << x.rng.IntN(14)) {
 			change()
 		}
 		tree, want := x.tree, maps.Clone(x.want)
@@ -174,6 +174,20 @@ func TestPatchesGoOn(t *testing.T) {
 		if n := x.scatter(x.leaves); n > 650 {
 			t.Fatalf("2,000 changes wrote %d pages", n)
 		}
+	}
+}
+
+// TestSkippedBand: the hand goes on behind the oldest band, as it may after a start. The ring does not stay full.
+func TestSkippedBand(t *testing.T) {
+	x := newPatching(t, 3*bandPages)
+	leaf := x.set(1, true)
+	for x.Patches.used() < testRing-1 {
+		x.set((bandPages+x.rng.Uint64N(2*bandPages))<<EntryShift, true)
+	}
+	x.Patches.folder = folder{hand: 1}
+	x.checkpoint(func() {})
+	if x.fold(); !x.Info(leaf).Dirty {
+		t.Error("the oldest patch is not folded")
 	}
 }
 
