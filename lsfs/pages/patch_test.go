@@ -177,6 +177,18 @@ func TestPatchesGoOn(t *testing.T) {
 	}
 }
 
+// TestHandKeepsUp: the hand folds the oldest chain before the ring is full.
+func TestHandKeepsUp(t *testing.T) {
+	x := newPatching(t, 3*bandPages)
+	leaf := x.set(1, true)
+	for x.Patches.used() < testRing/2 {
+		x.set((bandPages+x.rng.Uint64N(bandPages))<<EntryShift, true)
+	}
+	if x.fold(); !x.Info(leaf).Dirty {
+		t.Error("the oldest patch is not folded")
+	}
+}
+
 // TestSkippedBand: the hand goes on behind the oldest band, as it may after a start. The ring does not stay full.
 func TestSkippedBand(t *testing.T) {
 	x := newPatching(t, 3*bandPages)
