@@ -121,7 +121,7 @@ func TestCloseFolds(t *testing.T) {
 	x.mustHold()
 }
 
-// TestCloseBesideUnreadablePage: folding reads such a page once, and keeps its patches for the day when it is back.
+// TestCloseBesideUnreadablePage: folding gives up on such a page, which keeps its patches until it can be read.
 func TestCloseBesideUnreadablePage(t *testing.T) {
 	t.Parallel()
 	x := newPatchedPool(t, 0)
@@ -154,8 +154,7 @@ func TestDamagedPatches(t *testing.T) {
 			if way != "previous root" {
 				x.overwrite(10) // both roots name the page
 			}
-			_, off := x.s.segs.Locate(at)
-			x.disks["disk0"].FlipBit(off, 3)
+			x.spoilAt(x.s, at)
 			if way == "scrub" {
 				mustScrub(t, x.s)
 			}
@@ -176,8 +175,7 @@ func TestLostPatches(t *testing.T) {
 	x.overwrite(10)
 	at, crashed := patchesOf(x.s)[0], x.crash(devicetest.CrashOptions{})
 	crashed.spoilParity(x.s, at)
-	_, off := x.s.segs.Locate(at)
-	crashed.disks["disk0"].FlipBit(off, 3)
+	crashed.spoilAt(x.s, at)
 	if _, err := Open(t.Context(), crashed.cfg); !unreadable(err) {
 		t.Fatalf("the start: %v", err)
 	}

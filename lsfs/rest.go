@@ -65,7 +65,8 @@ func (c core) placeOf(id uint32) (pages.Info, format.DirEntry) {
 	return c.pg.Info(id), c.pg.Entry(id)
 }
 
-// agrees says whether a page that is clean and in RAM would come back the same from its stored form, which it changes.
+// agrees applies a page's patches to stored, and compares the result with the page in RAM. A dirty or missing page
+// always agrees.
 func (c core) agrees(id uint32, stored []byte) bool {
 	c.mu.RLock()
 	defer c.mu.RUnlock()

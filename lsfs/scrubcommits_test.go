@@ -109,8 +109,7 @@ func TestLastCommitDamaged(t *testing.T) {
 			mustCreate(t, s, 1, blocks)
 			fillNoise(newClient(t, s), new(vol.Seq), blocks, 1)
 			n := c.seal(t, s)
-			d, off := s.segs.Locate(format.MakeAddr(n, lastCommit(s, n).Offset+c.off))
-			r.disks[d.Path()].FlipBit(off, 3)
+			r.spoilAt(s, format.MakeAddr(n, lastCommit(s, n).Offset+c.off))
 			if c.cleaner {
 				s.rooms().cleaner.empty(n, toClean)
 			} else {
@@ -148,8 +147,7 @@ func TestUnflushedCommitDamaged(t *testing.T) {
 	s = r.start()
 	defer mustClose(t, s)
 	at := addrOf(t, s, 1)
-	_, off := s.segs.Locate(format.MakeAddr(at.Segment(), commitAt(t, s, at).Offset))
-	r.disks["disk0"].FlipBit(off, 3)
+	r.spoilAt(s, format.MakeAddr(at.Segment(), commitAt(t, s, at).Offset))
 	if found := mustScrub(t, s); found.Repaired != 1 || addrOf(t, s, 1) == at {
 		t.Errorf("the scrub: %+v", found)
 	}
@@ -248,8 +246,7 @@ func TestScrubPastLostIdentities(t *testing.T) {
 	}
 	<-s.filled
 	at := addrOf(t, s, blocks-1)
-	_, off := s.segs.Locate(format.MakeAddr(at.Segment(), commitAt(t, s, at).Offset+format.CommitHeaderSize))
-	r.disks["disk0"].FlipBit(off, 3)
+	r.spoilAt(s, format.MakeAddr(at.Segment(), commitAt(t, s, at).Offset+format.CommitHeaderSize))
 	s.mu.RLock()
 	first, _, _, _ := s.pg.LeafAt(s.identities, pages.EntryShift, 0)
 	s.mu.RUnlock()

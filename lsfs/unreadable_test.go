@@ -196,6 +196,11 @@ func (r *rig) spoilPage(s *Store, id uint32) {
 	a := s.pg.Entry(id).Addr
 	s.mu.RUnlock()
 	r.spoilParity(s, a)
+	r.spoilAt(s, a)
+}
+
+// spoilAt flips a bit at an address.
+func (r *rig) spoilAt(s *Store, a format.Addr) {
 	d, off := s.segs.Locate(a)
 	r.disks[d.Path()].FlipBit(off, 3)
 }

@@ -15,7 +15,7 @@ type folder struct {
 	hand int     // the next band
 	due  float64 // part of a lap that the hand is behind
 
-	// News for due.
+	// Counted since the last call of reckon.
 	grown   int // pages of the ring
 	evicted int // pages
 
@@ -71,7 +71,7 @@ func (ps *Patches) passIfLate(needed stretch) {
 	}
 }
 
-// reckon adds the news to due.
+// reckon turns the ring's growth and the evictions into work for the hand.
 func (f *folder) reckon(ringLimit, frames int) {
 	f.due += float64(f.grown*ringParts)/float64(max(ringLimit, 1)*lapParts) + 4*float64(f.evicted)/float64(frames)
 	f.due, f.grown, f.evicted = min(f.due, 1), 0, 0

@@ -74,7 +74,7 @@ func (x *patching) set(slot uint64, live bool) uint32 {
 	return leaf
 }
 
-// fold folds what is due.
+// fold calls Fold until it is done, and reads the pages that it asks for.
 func (x *patching) fold() {
 	for needs := x.Needs(); !x.Patches.Fold(bandPages, &needs); needs.Reset() {
 		x.must(x.FaultAll(needs.Missing, true))
