@@ -1,24 +1,19 @@
 package lsfs
 
-import (
-	"time"
-
-	"github.com/twinsan/twinsan/lsfs/format"
-)
+import "github.com/twinsan/twinsan/lsfs/format"
 
 // Small changes of pages are stored as patches (package pages). This file decides when the store has room and time to
 // fold them into their pages, and when they alone are a reason for a checkpoint.
 
 const (
-	// patchesPart: patches take at most one part in so many of the pool. They are not charged, like the directory.
+	// patchesPart: patches take at most one part in so many of the pool, and their doubles as much. They are not
+	// charged, like the directory.
 	patchesPart = 128
 	// foldMost bounds the pages that are folded between two pieces of work.
 	foldMost = 2 * format.DirEntriesPerPage
 	// patchedMost is the number of pages with new patches at which a cheap checkpoint is due. A replay would have to
 	// read each of them.
 	patchedMost = 1 << 15
-	// foldTime is how long a store that closes goes on folding.
-	foldTime = 5 * time.Second
 )
 
 // cheap says whether a checkpoint would spare the next start many reads of pages, and write less than half as many.
@@ -36,16 +31,16 @@ func (r *room) roomToFold() int {
 	return int(min(foldMost, r.roomForPages()/2, r.dirtyLate-r.state.pg.DirtyPages()-r.cut.Left()))
 }
 
-// fold folds the pages that are due, or reads some that it lacks for this. It says whether no more are due. The caller
-// has the committing role, and is between two pieces of work.
-func (c *checkpointer) fold() (done bool) {
+// fold folds the pages that are due, or reads some that it lacks for this. The caller has the committing role, and
+// is between two pieces of work.
+func (c *checkpointer) fold() {
 	s, most := c.s, c.room.roomToFold()
 	s.needs.Reset()
 	s.mu.Lock()
-	done = s.pg.Patches.Fold(most, &s.needs)
+	s.pg.Patches.Fold(most, &s.needs)
 	s.mu.Unlock()
 	if len(s.needs.Missing) == 0 {
-		return done
+		return
 	}
 	s.nextRound()
 	if s.pg.FaultAll(s.needs.Missing, true) != nil {
@@ -54,30 +49,6 @@ func (c *checkpointer) fold() (done bool) {
 				s.gaps.mark(id)
 				break
 			}
-		}
-	}
-	return false
-}
-
-// foldAll folds the patches of a store that closes, as far as room and foldTime allow. The next start then neither
-// reads them nor depends on their sectors. The caller has the committing role.
-func (c *checkpointer) foldAll() {
-	s := c.s
-	s.mu.Lock()
-	s.pg.Patches.BeginPass()
-	band := min(s.pg.Patches.Pages(), format.DirEntriesPerPage) // the most pages that are folded in one step
-	s.mu.Unlock()
-	for began := time.Now(); band > 0 && time.Since(began) < foldTime; {
-		if c.room.roomToFold() < band {
-			if c.wait(); c.store.Failure() != nil || c.room.low() || s.pg.DirtyPages() == 0 {
-				return
-			}
-			c.beginCut(c.log.position(), 0)
-			c.wait()
-			continue
-		}
-		if c.changed.Store(true); c.fold() {
-			return
 		}
 	}
 }

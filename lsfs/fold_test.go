@@ -3,6 +3,7 @@ package lsfs
 import (
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
@@ -53,7 +54,7 @@ func (x *patchedPool) overwrite(n int) int64 {
 	return x.s.stats.checkpoint.pages.Load() - before
 }
 
-// patchesOf lists where the pages of patches stand.
+// patchesOf lists where the pages of patches stand, each followed by its double.
 func patchesOf(s *Store) (list []format.Addr) {
 	for _, d := range (core{s}).directory() {
 		if format.FirstPatches <= d.Number && d.Number < format.FirstElders {
@@ -61,6 +62,14 @@ func patchesOf(s *Store) (list []format.Addr) {
 		}
 	}
 	return list
+}
+
+// foldAll leaves patches no room, so that they are folded.
+func (x *patchedPool) foldAll() {
+	x.s.pg.Patches.Limit(0)
+	for range 20 {
+		x.overwrite(0)
+	}
 }
 
 // powerCut starts the store anew.
@@ -76,14 +85,14 @@ func (x *patchedPool) mustHold() {
 	mustCheck(x.t, x.s)
 }
 
-// TestPatchesSparePages: a pool gets patches when its roots may hold them, and not before. From then on its checkpoints
+// TestPatchesSparePages: a pool gets patches when its roots may hold them twice, and not before. From then on its checkpoints
 // write few pages, also after the ring has gone round.
 func TestPatchesSparePages(t *testing.T) {
 	t.Parallel()
-	x := newPatchedPool(t, format.RootOfFamilies)
+	x := newPatchedPool(t, format.RootOfPatches)
 	const rounds, writes = 60, 100
 	whole, patched := x.overwrite(writes), int64(0)
-	x.s.RaiseRoot(format.RootOfPatches)
+	x.s.RaiseRoot(format.RootOfDoubles)
 	for range rounds {
 		patched += x.overwrite(writes)
 	}
@@ -106,23 +115,8 @@ func TestScrubSeesPatches(t *testing.T) {
 	x.mustHold()
 }
 
-// TestCloseFolds: a store that closes leaves no patches, not even those of pages that it has to read.
-func TestCloseFolds(t *testing.T) {
-	t.Parallel()
-	x := newPatchedPool(t, 0)
-	x.overwrite(100)
-	if x.powerCut(); len(patchesOf(x.s)) == 0 {
-		t.Fatal("there are no patches")
-	}
-	mustClose(t, x.s)
-	if x.s = x.start(); len(patchesOf(x.s)) > 0 {
-		t.Error("patches are left")
-	}
-	x.mustHold()
-}
-
-// TestCloseBesideUnreadablePage: folding gives up on such a page, which keeps its patches until it can be read.
-func TestCloseBesideUnreadablePage(t *testing.T) {
+// TestFoldBesideUnreadablePage: folding gives up on such a page, which keeps its patches until it can be read.
+func TestFoldBesideUnreadablePage(t *testing.T) {
 	t.Parallel()
 	x := newPatchedPool(t, 0)
 	x.overwrite(200)
@@ -130,40 +124,61 @@ func TestCloseBesideUnreadablePage(t *testing.T) {
 	leaf, _, _, _ := x.s.pg.LeafOf(x.s.Volume(1).mapTree, 0)
 	x.spoilPage(x.s, leaf)
 	forgetPages(x.s)
-	mustClose(t, x.s)
+	x.foldAll()
 	if n := x.s.stats.damage.checksums.Load(); n == 0 || n > 2 {
 		t.Errorf("the page was found damaged %d times", n)
 	}
-	x.s = x.start()
+	x.powerCut()
 	x.spoilPage(x.s, leaf) // flips the same bits back
 	x.mustHold()
 }
 
-// TestDamagedPatches damages a page of patches. A start makes it again from parity, or without that goes back to the
-// checkpoint before. A scrub writes it anew from RAM.
+// spoilPatches damages a page of patches (P), its double (D), and the parity of their commits (p, d).
+func (r *rig) spoilPatches(s *Store, places []format.Addr, parts string) {
+	for _, part := range parts {
+		if i := strings.IndexRune("PDpd", part); i < 2 {
+			r.spoilAt(s, places[i])
+		} else {
+			r.spoilParity(s, places[i-2])
+		}
+	}
+}
+
+// TestDamagedPatches: a page of patches has five sources, and any one of them is enough.
 func TestDamagedPatches(t *testing.T) {
 	t.Parallel()
-	for _, way := range []string{"parity", "previous root", "scrub"} {
-		t.Run(way, func(t *testing.T) {
+	for source, damaged := range map[string]string{
+		"double": "Ppd", "parity": "PDd", "parity of the double": "PDp", "previous root": "PDpd", "RAM": "PDpd",
+	} {
+		t.Run(source, func(t *testing.T) {
 			x := newPatchedPool(t, 0)
 			x.overwrite(100)
-			at := patchesOf(x.s)[0]
-			if way != "parity" {
-				x.spoilParity(x.s, at)
-			}
-			if way != "previous root" {
+			places := patchesOf(x.s)
+			if source != "previous root" {
 				x.overwrite(10) // both roots name the page
 			}
-			x.spoilAt(x.s, at)
-			if way == "scrub" {
+			if x.spoilPatches(x.s, places, damaged); source == "RAM" {
 				mustScrub(t, x.s)
 			}
 			x.powerCut()
-			if x.overwrite(0); slices.Contains(patchesOf(x.s), at) {
-				t.Error("the damaged page stays in use")
+			x.overwrite(0)
+			if now := patchesOf(x.s); slices.Contains(now, places[0]) || slices.Contains(now, places[1]) {
+				t.Error("a damaged page stays in use")
 			}
 			x.mustHold()
 		})
+	}
+}
+
+// TestScrubReadsDoubles: no start reads the double of an intact page, so the scrub has to find its damage.
+func TestScrubReadsDoubles(t *testing.T) {
+	t.Parallel()
+	x := newPatchedPool(t, 0)
+	x.overwrite(100)
+	places := patchesOf(x.s)
+	x.spoilPatches(x.s, places, "D")
+	if found := mustScrub(t, x.s); found.Repaired == 0 || slices.Contains(patchesOf(x.s), places[1]) {
+		t.Errorf("%+v", found)
 	}
 }
 
@@ -173,9 +188,8 @@ func TestLostPatches(t *testing.T) {
 	x := newPatchedPool(t, 0)
 	x.overwrite(100)
 	x.overwrite(10)
-	at, crashed := patchesOf(x.s)[0], x.crash(devicetest.CrashOptions{})
-	crashed.spoilParity(x.s, at)
-	crashed.spoilAt(x.s, at)
+	crashed := x.crash(devicetest.CrashOptions{})
+	crashed.spoilPatches(x.s, patchesOf(x.s), "PDpd")
 	if _, err := Open(t.Context(), crashed.cfg); !unreadable(err) {
 		t.Fatalf("the start: %v", err)
 	}
@@ -198,10 +212,9 @@ func TestScrubBesideFolding(t *testing.T) {
 	x := newPatchedPool(t, 0)
 	x.overwrite(100)
 	x.s.rooms().phases.pages.core = foldedSince{core{x.s}, core{x.s}.directory()}
-	x.s.enter()
-	x.s.ckpt.foldAll()
-	x.s.leave()
-	x.overwrite(0)
+	if x.foldAll(); len(patchesOf(x.s)) > 0 {
+		t.Fatal("patches are left")
+	}
 	if found := mustScrub(t, x.s); found.Damaged != 0 {
 		t.Errorf("%+v", found)
 	}

@@ -297,8 +297,8 @@ func (s *loader) loadDirPage(x pages.DirectoryPlace, p []byte, err error) error 
 	sum := format.Checksum(p)
 	damaged := err != nil || sum != x.Sum
 	if damaged {
-		if err := s.disk.repairPage(p, x.Addr, x.Sum,
-			s.disk.damages.report(corruptAt(s.segs, "page", x.Addr, x.Sum, sum, err))); err != nil {
+		damage := s.disk.damages.report(corruptAt(s.segs, "page", x.Addr, x.Sum, sum, err))
+		if err := s.disk.repairDirectory(p, x.Extent, s.pg.Patches.Double(x.Number), damage); err != nil {
 			return err
 		}
 	}

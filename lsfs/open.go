@@ -94,11 +94,6 @@ func (s *Store) Close() error {
 	if err == nil {
 		err = s.waitWhile(func() bool { return len(s.queue.tasks) > 0 })
 	}
-	if err == nil {
-		s.enter()
-		s.ckpt.foldAll()
-		s.leave()
-	}
 	if err == nil && s.ckpt.changed.Load() {
 		err = s.checkpoint()
 	}

@@ -58,7 +58,7 @@ func (p *pageReader) readRoot(buf []byte, x format.Extent) error {
 	if !ok || sum != x.Sum && !r.rebuildRoot(part, x) { // an unreadable page may have held only zeros
 		return err
 	}
-	p.rebuilt("a page of the root", x.Addr)
+	p.rebuilt("a page of the root", x.Addr, "parity")
 	return nil
 }
 
@@ -72,16 +72,27 @@ func (p *pageReader) repairPage(buf []byte, addr format.Addr, sum uint32, err er
 	if !r.rebuildPage(buf, addr.Offset(), sum) {
 		return err
 	}
-	p.rebuilt("metadata page", addr)
+	p.rebuilt("metadata page", addr, "parity")
 	return nil
 }
 
-// rebuilt counts and reports a page that was rebuilt from parity.
-func (p *pageReader) rebuilt(what string, at format.Addr) {
+// repairDirectory is repairPage for a page of the directory. If the page has a double, it tries that first.
+func (p *pageReader) repairDirectory(buf []byte, x format.Extent, double format.Addr, err error) error {
+	if double != 0 {
+		if _, err := (pageDisks{p}).ReadPage(buf, format.DirEntry{Addr: double, Sum: x.Sum}); err == nil {
+			p.rebuilt("metadata page", x.Addr, "its second copy")
+			return nil
+		}
+	}
+	return p.repairPage(buf, x.Addr, x.Sum, err)
+}
+
+// rebuilt counts and reports a page that was rebuilt.
+func (p *pageReader) rebuilt(what string, at format.Addr, from string) {
 	p.damages.stats.damage.rebuilt.Add(1)
 	p.damages.news.event(Event{Code: "page-rebuilt",
-		Text: fmt.Sprintf("%s at segment %d offset %d of %s was made again from parity",
-			what, at.Segment(), at.Offset(), p.segs.Path(at.Segment()))})
+		Text: fmt.Sprintf("%s at segment %d offset %d of %s was made again from %s",
+			what, at.Segment(), at.Offset(), p.segs.Path(at.Segment()), from)})
 	p.mended()
 }
 

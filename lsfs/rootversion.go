@@ -34,7 +34,7 @@ func (c *checkpointer) allowFeatures() {
 	if format.RootOfFamilies <= version {
 		c.s.pg.AllowFamilies()
 	}
-	if format.RootOfPatches <= version {
+	if format.RootOfDoubles <= version {
 		c.s.pg.Patches.Allow()
 	}
 }

@@ -531,7 +531,11 @@ func TestMetadataOutlivesRot(t *testing.T) {
 	}
 	headers := map[format.Addr]bool{}
 	for _, x := range s.pg.Directory() {
-		at(x.Addr, "directory")
+		if format.FirstDoubles <= x.Number && x.Number < format.FirstElders {
+			at(x.Addr, "double")
+		} else {
+			at(x.Addr, "directory")
+		}
 	}
 	for _, x := range s.ckpt.rootAt {
 		for off := uint32(0); off < x.Len; off += format.PageSize {
@@ -557,8 +561,8 @@ func TestMetadataOutlivesRot(t *testing.T) {
 		if _, err := l.look.find(s, []*site{model}); err != nil {
 			t.Fatalf("%s at %d: %v", x.what, x.off, err)
 		}
-		// The header of a checkpoint's pages is for the cleaner: a start does not read it.
-		if s.Stats().PagesRebuilt == 0 && x.what != "page" && x.what != "header" {
+		// The header of a checkpoint's pages is for the cleaner: a start does not read it, nor a double.
+		if s.Stats().PagesRebuilt == 0 && (x.what == "directory" || x.what == "root") {
 			t.Errorf("%s at %d was not made again", x.what, x.off)
 		}
 		if s.Stats().PagesRebuilt > 0 {

@@ -167,22 +167,32 @@ func TestOpenRoot6(t *testing.T) {
 	mustClose(t, s)
 }
 
-// TestOpenRoot7 opens a pool with patches. Its volume got 2048 blocks. Then every 13th was overwritten, with a
-// checkpoint after each 50 writes. The last writes are in the log.
-func TestOpenRoot7(t *testing.T) {
+// TestOpenPatches opens pools with patches, without doubles and with. The volume got 2048 blocks. Then every 13th was
+// overwritten, with a checkpoint after each 50 writes. The last writes are in the log.
+func TestOpenPatches(t *testing.T) {
 	t.Parallel()
-	s := openSample(t, "testdata/pool-root7.gz")()
 	want := make([]uint64, 2048)
 	for i := range want {
 		if want[i] = uint64(i + 1); i%13 == 0 {
 			want[i] += 10000
 		}
 	}
-	if len(patchesOf(s)) < 2 {
-		t.Errorf("%d pages of patches", len(patchesOf(s)))
+	for path, doubles := range map[string]bool{"testdata/pool-root7.gz": false, "testdata/pool-root8.gz": true} {
+		open := openSample(t, path)
+		s := open()
+		for range 3 {
+			if err := s.checkpoint(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		mustClose(t, s)
+		s = open()
+		if n := len(patchesOf(s)); (n > 0) != doubles {
+			t.Errorf("%s: %d pages of patches stay", path, n)
+		}
+		mustEqualAs(t, s.Volume(1), want, small)
+		mustCheck(t, s)
+		mustGiveBack(t, s)
+		mustClose(t, s)
 	}
-	mustEqualAs(t, s.Volume(1), want, small)
-	mustCheck(t, s)
-	mustGiveBack(t, s)
-	mustClose(t, s)
 }

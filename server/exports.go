@@ -47,8 +47,8 @@ func (n *Node) onChange(s *cluster.State) {
 	if s.Cluster.FeatureLevel >= cluster.LevelFamilies {
 		n.store.RaiseRoot(format.RootOfFamilies)
 	}
-	if s.Cluster.FeatureLevel >= cluster.LevelPatches {
-		n.store.RaiseRoot(format.RootOfPatches)
+	if s.Cluster.FeatureLevel >= cluster.LevelDoubles {
+		n.store.RaiseRoot(format.RootOfDoubles)
 	}
 	if s.Cluster.FeatureLevel >= cluster.LevelLost {
 		parts.replication.CarryLost()

@@ -40,7 +40,7 @@ func sampleRoot() *Root {
 		Ages:  []SegmentAge{{7, 1}, {8, 2}, {1<<32 - 1, 0}},
 		Pages: 300, Directory: []Extent{{MakeAddr(1, 4096), PageSize, 1}, {MakeAddr(2, 4096), PageSize, 2}},
 		Elders:      []Extent{{MakeAddr(2, 8192), PageSize, 3}},
-		PatchesFrom: 9, Patches: []Extent{{MakeAddr(3, 8192), PageSize, 4}},
+		PatchesFrom: 9, Patches: []Extent{{MakeAddr(3, 8192), PageSize, 4}}, Doubles: []Addr{MakeAddr(4, 4096)},
 	}
 }
 

@@ -28,6 +28,8 @@ const (
 	PatchPages = 1 << 16
 	// FirstPatches is the number of the ring's page 0 among the pages of the directory.
 	FirstPatches = 1 << 29
+	// FirstDoubles is the number of that page's double, its second copy, since root version 8.
+	FirstDoubles = FirstPatches + PatchPages
 	// ChainMax is the greatest number of patches that a page has.
 	ChainMax = 1<<chainBits - 1
 

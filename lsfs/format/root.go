@@ -173,6 +173,7 @@ type Snapshot struct {
 //	pages u32 (entries of the directory); directory pages u32 x {address u64, sum u32}
 //	since version 6: pages of elders u32 x {address u64, sum u32}
 //	since version 7: first page of patches u32; pages of patches u32 x {address u64, sum u32}
+//	since version 8: for each page of patches {address of its double u64}
 //
 // Its extents in the superblock carry its checksum.
 type Root struct {
@@ -195,6 +196,7 @@ type Root struct {
 
 	PatchesFrom uint32   // number of the first page of patches in their ring
 	Patches     []Extent // as Directory
+	Doubles     []Addr   // for each of Patches, the place of a second copy; 0: it has none
 }
 
 // RootVersion is the newest. All from OldestRootVersion on are read, and written where that is asked for.
@@ -204,8 +206,10 @@ type Root struct {
 //	   the live bytes of its segment
 //	6  pages of elders; a word of a leaf is no reference if the elder of the leaf has it in the same place
 //	7  pages of patches; the content of a page is its stored form with its patches applied
+//	8  doubles of the pages of patches
 const (
-	RootVersion       = RootOfPatches
+	RootVersion       = RootOfDoubles
+	RootOfDoubles     = 8
 	RootOfPatches     = 7
 	RootOfFamilies    = 6
 	RootOfGroups      = 5
@@ -357,6 +361,11 @@ func appendDirectory(b []byte, r *Root) []byte {
 	} else if len(r.Patches) > 0 {
 		Invariant("DURABLE", "a root of version %d cannot hold patches", r.Version)
 	}
+	if RootOfDoubles <= r.Version {
+		for i := range r.Patches {
+			b = binary.LittleEndian.AppendUint64(b, uint64(r.Doubles[i]))
+		}
+	}
 	return b
 }
 
@@ -501,6 +510,12 @@ func ParseRoot(b []byte) (*Root, error) {
 	}
 	if RootOfPatches <= version {
 		r.PatchesFrom, r.Patches = rd.u32(), rd.places()
+		r.Doubles = make([]Addr, len(r.Patches))
+	}
+	if RootOfDoubles <= version {
+		for i := range r.Doubles {
+			r.Doubles[i] = Addr(rd.u64())
+		}
 	}
 	if rd.bad || len(rd.b) != 0 {
 		return nil, fmt.Errorf("root: %d bytes do not parse: %w", len(b), ErrInvalid)

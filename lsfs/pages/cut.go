@@ -31,6 +31,7 @@ type Cut struct {
 	end      uint32       // the id after the last one at the cut
 	next     int          // position in list, or in the pages of the directory
 	taken    []uint32     // pages taken and not placed yet
+	last     format.Addr  // of the page of the directory that was written last
 	released []uint32     // segments that lose a page when the checkpoint is durable
 	left     atomic.Int64 // pages that are not written
 	spared   atomic.Int64 // see Spared
@@ -182,7 +183,7 @@ func (c *Cut) End() {
 	pg.families.store(c.elders)
 	c.released = pg.Patches.shorten(c.patches.from, c.released)
 	for i := c.patches.pages() - c.added.pages(); i < c.patches.pages(); i++ {
-		pg.Patches.pages[i].rewrite = true
+		pg.Patches.rewrite(i)
 	}
 	for len(pg.stood) < c.directoryPages() {
 		pg.stood = append(pg.stood, directoryPage{rewrite: true})
@@ -210,8 +211,7 @@ func (c *Cut) directoryNumber(i int) int {
 // Describe puts the directory of the cut into a root, once its pages are written.
 func (c *Cut) Describe(root *format.Root) {
 	root.Pages, root.Elders = c.end, c.pg.families.places(c.elderPages())
-	ring := &c.pg.Patches.ring
-	root.PatchesFrom, root.Patches = uint32(ring.number(0)-format.FirstPatches), ring.places(c.patches.pages())
+	c.pg.Patches.describe(root, c.patches.pages())
 	root.Directory = make([]format.Extent, c.directoryPages())
 	for j := range root.Directory {
 		root.Directory[j] = c.pg.stood[j].at
@@ -222,11 +222,23 @@ func (c *Cut) Describe(root *format.Root) {
 // numbers: none when all are written.
 func (c *Cut) TakeDirectory(buf []byte, limit int) []uint32 {
 	c.taken = c.taken[:0]
-	for ; c.next < c.directoryPages()+c.elderPages()+c.patches.pages() && len(c.taken) < limit; c.next++ {
+	take := func(j int) {
+		c.pg.putDirectory(buf[len(c.taken)*format.PageSize:][:format.PageSize], j)
+		c.taken = append(c.taken, uint32(j))
+	}
+	doubles := c.directoryPages() + c.elderPages() + c.patches.pages()
+	for ; c.next < doubles && len(c.taken) < limit; c.next++ {
 		j := c.directoryNumber(c.next)
 		if d := c.pg.directoryPage(j); d != nil && d.rewrite {
-			c.pg.putDirectory(buf[len(c.taken)*format.PageSize:][:format.PageSize], j)
-			c.taken = append(c.taken, uint32(j))
+			take(j)
+		}
+	}
+	if len(c.taken) > 0 {
+		return c.taken // doubles get commits of their own
+	}
+	for ring := &c.pg.Patches.ring; c.next < doubles+c.patches.pages() && len(c.taken) < limit; c.next++ {
+		if p := &ring.pages[c.next-doubles]; p.double.rewrite || p.mayPart(c.last) {
+			take(ring.number(c.next-doubles) + format.PatchPages)
 		}
 	}
 	if len(c.taken) == 0 {
@@ -239,10 +251,8 @@ func (c *Cut) TakeDirectory(buf []byte, limit int) []uint32 {
 func (c *Cut) PlaceDirectory(base format.Addr, sums []uint32) {
 	for i, j := range c.taken {
 		d := c.pg.directoryPage(int(j))
-		if d.at.Addr != 0 {
-			c.released = append(c.released, d.at.Addr.Segment())
-		}
+		c.released = d.release(c.released)
 		d.at = format.Extent{Addr: base + format.Addr(i*format.PageSize), Len: format.PageSize, Sum: sums[i]}
-		d.rewrite = false
+		d.rewrite, c.last = false, d.at.Addr
 	}
 }

@@ -8,10 +8,19 @@ import (
 )
 
 // directoryPage is a page of the page directory on a device. Pages of entries have numbers from 0 on, pages of patches
-// from format.FirstPatches on, and pages of elders from format.FirstElders on.
+// from format.FirstPatches on, their doubles from format.FirstDoubles on, and pages of elders from
+// format.FirstElders on.
 type directoryPage struct {
 	at      format.Extent
 	rewrite bool // the running or next checkpoint writes it
+}
+
+// release appends the segment in which the page stands, if it was written.
+func (d *directoryPage) release(segments []uint32) []uint32 {
+	if d.at.Addr == 0 {
+		return segments
+	}
+	return append(segments, d.at.Addr.Segment())
 }
 
 // directoryPage returns page j of the directory, or nil.
@@ -23,10 +32,12 @@ func (pg *Pager) directoryPage(j int) *directoryPage {
 		if p := pg.families.part(j - format.FirstElders); p != nil {
 			return &p.directoryPage
 		}
-	case format.FirstPatches <= j:
-		if i := pg.Patches.index(j); i < len(pg.Patches.pages) {
-			return &pg.Patches.pages[i].directoryPage
+	case format.FirstPatches <= j && pg.Patches.index(j) < len(pg.Patches.pages):
+		p := &pg.Patches.pages[pg.Patches.index(j)]
+		if format.FirstDoubles <= j {
+			return &p.double
 		}
+		return &p.directoryPage
 	}
 	return nil
 }
@@ -50,6 +61,7 @@ func (pg *Pager) Directory() (list []DirectoryPlace) {
 	add(format.FirstElders, len(pg.families.parts))
 	for i := range pg.Patches.pages {
 		add(pg.Patches.number(i), 1)
+		add(pg.Patches.number(i)+format.PatchPages, 1)
 	}
 	return list
 }
@@ -92,8 +104,8 @@ func (pg *Pager) putDirectory(page []byte, j int) {
 	}
 }
 
-// Load begins to load the directory of a checkpoint, and returns the pages of that directory. LoadDirectory follows
-// for each of them, and then LoadPages.
+// Load begins to load the directory of a checkpoint, and returns the pages of that directory, without doubles.
+// LoadDirectory follows for each of them, and then LoadPages.
 func (pg *Pager) Load(root *format.Root) []DirectoryPlace {
 	pg.n = max(root.Pages, 1)
 	pg.grow(pg.n)
@@ -120,7 +132,7 @@ func (pg *Pager) LoadDirectory(j int, content []byte, rewrite bool) {
 	case j < format.FirstPatches:
 		format.ParseDirPage(content, pg.entries(j))
 	case j < format.FirstElders:
-		pg.Patches.loadPage(j, content)
+		pg.Patches.loadPage(j, content, rewrite)
 	default:
 		format.ParseElders(content, &pg.families.parts[j-format.FirstElders].stored)
 	}
@@ -134,8 +146,8 @@ func (pg *Pager) ClearTable() {
 	}
 }
 
-// LoadPages registers the pages that the directory names. It calls take with the address of each page; take returns
-// false if no page can be there.
+// LoadPages registers the pages that the directory names. It calls take with the address of each page and of each
+// double; take returns false if no page can be there.
 func (pg *Pager) LoadPages(take func(format.Addr) bool) error {
 	for id := uint32(1); id < pg.n; id++ {
 		e := pg.entry(id)
@@ -162,5 +174,6 @@ func (pg *Pager) LoadPages(take func(format.Addr) bool) error {
 	if err := pg.Patches.endLoad(); err != nil {
 		return err
 	}
+	pg.Patches.loadDoubles(take)
 	return pg.loadFamilies()
 }

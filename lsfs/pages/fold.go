@@ -32,14 +32,14 @@ const (
 	foldBands, foldReads = 64, 32
 )
 
-// Fold folds the pages that are due, at most so many, and says whether it is done. It stops before a band with pages
-// that are not in RAM, and collects some of these in needs. If such a page is unreadable, Fold is done: the ring cannot
-// get shorter, so it fills up and takes no more.
-func (ps *Patches) Fold(most int, needs *Needs) (done bool) {
+// Fold folds the pages that are due, at most so many. It stops before a band with pages that are not in RAM, and
+// collects some of these in needs. If such a page is unreadable, nothing is due any more: the ring cannot get shorter,
+// so it fills up and takes no more.
+func (ps *Patches) Fold(most int, needs *Needs) {
 	f := &ps.folder
 	if ps.chains == 0 {
 		*f = folder{hand: f.hand}
-		return true
+		return
 	}
 	f.reckon(ps.ringLimit(), ps.pg.max)
 	step := 1 / float64(len(ps.bands))
@@ -55,19 +55,18 @@ func (ps *Patches) Fold(most int, needs *Needs) (done bool) {
 		case f.pass == 0 && step/2 <= f.due && fold(f.hand):
 			f.hand, f.due = (f.hand+1)%len(ps.bands), f.due-step
 		default:
-			return f.pass == 0 && f.due < step/2
+			return
 		}
 	}
-	return false
 }
 
-// BeginPass makes all pages due for Fold.
-func (ps *Patches) BeginPass() { ps.folder.pass, ps.folder.before = len(ps.bands), ps.end }
+// beginPass makes the pages due whose chains begin before a place.
+func (ps *Patches) beginPass(before uint64) { ps.folder.pass, ps.folder.before = len(ps.bands), before }
 
 // passIfLate begins a pass if a cut needs nearly all of the ring's limit.
 func (ps *Patches) passIfLate(needed stretch) {
-	if f := &ps.folder; f.pass == 0 && ps.ringLimit()*lateParts/ringParts < needed.pages() {
-		f.pass, f.before = len(ps.bands), needed.from+uint64(needed.pages()*passParts/ringParts+1)*format.PageSize
+	if ps.folder.pass == 0 && ps.ringLimit()*lateParts/ringParts < needed.pages() {
+		ps.beginPass(needed.from + uint64(needed.pages()*passParts/ringParts+1)*format.PageSize)
 	}
 }
 

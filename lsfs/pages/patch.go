@@ -17,7 +17,7 @@ type Patches struct {
 	pg *Pager
 	ring
 	allowed atomic.Bool
-	most    atomic.Int64 // bytes that the ring may take on the devices
+	most    atomic.Int64 // bytes that the ring may have
 
 	bands  []band   // by id / bandPages
 	chains int      // pages that have patches
@@ -29,7 +29,7 @@ type Patches struct {
 	churn  churn
 
 	fresh atomic.Int64 // clean pages that got a patch since the last cut
-	dirty atomic.Int64 // pages of the ring that were begun since the last cut, or have to move
+	dirty atomic.Int64 // pages of the ring and doubles that were begun since the last cut, or have to move
 }
 
 // band sums up the chains of pages with consecutive ids.
@@ -58,7 +58,7 @@ const (
 // Allow lets changes become patches, until Reset. It needs no lock.
 func (ps *Patches) Allow() { ps.allowed.Store(true) }
 
-// Limit bounds the bytes that patches take on the devices; at first to 0. It needs no lock.
+// Limit bounds the bytes of patches, without their doubles; at first to 0. It needs no lock.
 func (ps *Patches) Limit(bytes int64) { ps.most.Store(bytes) }
 
 // Pages counts the pages that have patches.
@@ -110,7 +110,7 @@ func (pg *Pager) putLine(id uint32, i int, content *format.Line) {
 	at := ps.add(h, line, content)
 	*line = *content
 	if at%format.PageSize == 0 {
-		ps.dirty.Add(1)
+		ps.dirty.Add(2) // with its double
 		ps.folder.grown++
 	}
 	if p.chain == 0 {

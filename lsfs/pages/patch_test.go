@@ -76,7 +76,11 @@ func (x *patching) set(slot uint64, live bool) uint32 {
 
 // fold calls Fold until it is done, and reads the pages that it asks for.
 func (x *patching) fold() {
-	for needs := x.Needs(); !x.Patches.Fold(bandPages, &needs); needs.Reset() {
+	for needs := x.Needs(); ; needs.Reset() {
+		before := x.Patches.folder
+		if x.Patches.Fold(bandPages, &needs); len(needs.Missing) == 0 && x.Patches.folder == before {
+			return
+		}
 		x.must(x.FaultAll(needs.Missing, true))
 	}
 }
@@ -243,7 +247,7 @@ func TestLongChangeIsNoPatch(t *testing.T) {
 	for slot := uint64(1); slot <= streakMax; slot++ {
 		x.Evict(leaf)
 		x.SetEntry(&x.tree, leaf, slot, &line)
-		if x.Info(leaf).Dirty != (slot == streakMax) || x.DirtyPages() != 2 { // with a page of patches
+		if x.Info(leaf).Dirty != (slot == streakMax) || x.DirtyPages() != 3 { // with a page of patches, twice
 			t.Errorf("after %d changes %d pages are dirty: %+v", slot+1, x.DirtyPages(), x.Info(leaf))
 		}
 	}

@@ -13,16 +13,20 @@ func (ps *Patches) loadRing(root *format.Root, list []DirectoryPlace) []Director
 	r.end, r.pages = r.first, make([]ringPage, len(root.Patches))
 	for i, x := range root.Patches {
 		r.pages[i].at = x
+		r.pages[i].double.at = format.Extent{Addr: root.Doubles[i], Len: x.Len, Sum: x.Sum}
 		list = append(list, DirectoryPlace{r.number(i), x})
 	}
 	return list
 }
 
-// loadPage loads the content of one page of the ring.
-func (ps *Patches) loadPage(j int, content []byte) {
+// loadPage loads the content of one page of the ring. The double of a damaged page may be damaged too.
+func (ps *Patches) loadPage(j int, content []byte, damaged bool) {
 	f := ps.pg.alloc()
 	copy(ps.pg.mem(f), content)
 	ps.pages[ps.index(j)].frame = f
+	if damaged {
+		ps.rewrite(ps.index(j))
+	}
 }
 
 // loadChains gives each page its chain from the loaded ring. It returns for each page the page of the ring on which the

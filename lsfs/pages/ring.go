@@ -13,7 +13,8 @@ type ring struct {
 
 type ringPage struct {
 	directoryPage
-	frame uint32
+	double directoryPage
+	frame  uint32
 }
 
 // stretch is the part [from, to) of a ring. from is a multiple of the page size.
@@ -58,14 +59,12 @@ func (r *ring) add(h format.PatchHead, from, to *format.Line) (at uint64) {
 func (r *ring) shorten(to uint64, released []uint32) []uint32 {
 	for ; r.first < to; r.first, r.pages = r.first+format.PageSize, r.pages[1:] {
 		r.frames.release(r.pages[0].frame)
-		if a := r.pages[0].at.Addr; a != 0 {
-			released = append(released, a.Segment())
-		}
+		released = r.pages[0].double.release(r.pages[0].release(released))
 	}
 	return released
 }
 
-// number returns the number of pages[i] among the pages of the directory. index is its inverse.
+// number returns the number of pages[i] among the pages of the directory. index is its inverse, for doubles too.
 func (r *ring) number(i int) int {
 	return format.FirstPatches + int((r.first/format.PageSize+uint64(i))%format.PatchPages)
 }
@@ -80,11 +79,11 @@ func (r *ring) put(page []byte, i int, end uint64) {
 	clear(page[copy(page[:min(end-at, format.PageSize)], r.from(at)):])
 }
 
-// places returns where the first n pages stand.
-func (r *ring) places(n int) []format.Extent {
-	list := make([]format.Extent, n)
-	for i := range list {
-		list[i] = r.pages[i].at
+// describe puts the first n pages into a root.
+func (r *ring) describe(root *format.Root, n int) {
+	root.PatchesFrom = uint32(r.number(0) - format.FirstPatches)
+	root.Patches, root.Doubles = make([]format.Extent, n), make([]format.Addr, n)
+	for i, p := range r.pages[:n] {
+		root.Patches[i], root.Doubles[i] = p.at, p.double.at.Addr
 	}
-	return list
 }

@@ -66,7 +66,7 @@ const (
 	LevelHoles    = state.LevelHoles
 	LevelDoors    = state.LevelDoors
 	LevelFamilies = state.LevelFamilies
-	LevelPatches  = state.LevelPatches
+	LevelDoubles  = state.LevelDoubles
 	LevelFilling  = state.LevelFilling
 
 	RoleData    = state.RoleData

@@ -30,10 +30,11 @@ import "fmt"
 //	   snapshots (Y7)
 //	14 logs of pools with records that clear chunks, and resyncs that use them (Y13)
 //	15 pools that store small changes of pages as patches (root version 7)
+//	16 pools that store their patches twice (root version 8)
 const (
 	// FeatureLevel is the highest level that this program knows. A node refuses to
 	// run in a cluster of a higher one.
-	FeatureLevel = 15
+	FeatureLevel = 16
 	// levelReplicas is the level of everything in encoding 3.
 	levelReplicas = 2
 	// levelResync is the level of everything in encoding 4.
@@ -72,8 +73,8 @@ const (
 	LevelSparse = 13
 	// LevelHoles is the first level at which resyncs have holes cleared (Y13).
 	LevelHoles = 14
-	// LevelPatches is the first level at which nodes write pools of root version 7.
-	LevelPatches = 15
+	// LevelDoubles is the first level at which nodes write pools of root version 8.
+	LevelDoubles = 16
 )
 
 // levelAccounts is the level of SetAccount and RemoveAccount.
