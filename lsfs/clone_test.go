@@ -54,7 +54,7 @@ func TestCloneModel(t *testing.T) {
 			s := s
 			observe := func(op devicetest.Op) {
 				if op.Kind == devicetest.Write {
-					evict(s)
+					displace(s)
 				}
 			}
 			for _, d := range r.disks {

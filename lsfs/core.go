@@ -263,7 +263,7 @@ func (c core) mendPage(id uint32, buf []byte, e format.DirEntry, why error) erro
 	switch {
 	case !c.pg.Alive(id) || c.pg.Entry(id).Addr != e.Addr:
 		err = nil // it was written elsewhere meanwhile
-	case c.pg.Resident(id):
+	case c.pg.Unshelve(id):
 		err = nil
 		c.pg.Touch(id)
 	case err == nil:

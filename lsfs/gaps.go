@@ -180,7 +180,7 @@ func (g *gaps) replace(id uint32) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	delete(g.without, id)
-	if g.pg.Resident(id) {
+	if g.pg.Unshelve(id) {
 		return true // a reader found it readable
 	}
 	x.taken = true

@@ -186,7 +186,7 @@ func TestModel(t *testing.T) {
 				verify()
 				read()
 			case k == 40:
-				evict(s)
+				displace(s)
 			case k == 41:
 				// Reads would refuse what is damaged until scrub has been there.
 				quiet()

@@ -587,7 +587,7 @@ func TestSnapshotModel(t *testing.T) {
 			for _, d := range r.disks {
 				d.Observe(func(op devicetest.Op) {
 					if op.Kind == devicetest.Write {
-						evict(s)
+						displace(s)
 					}
 				})
 			}

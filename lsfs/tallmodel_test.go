@@ -326,7 +326,7 @@ func TestTallModel(t *testing.T) {
 				f.administer()
 			case k < 44:
 				f.must(f.s.checkpoint())
-				evict(f.s)
+				displace(f.s)
 			case k < 47:
 				f.mustLead()
 			default:

@@ -864,3 +864,19 @@ func TestUnreadableComesBack(t *testing.T) {
 		t.Logf("%d operations were refused", refused)
 	})
 }
+
+// TestScrubMendsFromShelf: a leaf is lost on the disk, and has no frame. The scrub stores its condensed form anew.
+func TestScrubMendsFromShelf(t *testing.T) {
+	t.Parallel()
+	x := newPatchedPool(t, 0)
+	<-x.s.filled
+	leaf, _, _, _ := x.s.pg.LeafOf(x.s.Volume(1).mapTree, 0)
+	forgetPages(x.s)
+	x.mustHold() // misses leaves, so the shelf wants them
+	x.spoilPage(x.s, leaf)
+	eachPage(x.s, x.s.pg.Shelve)
+	x.s.rooms().phases.pages.page(leaf, make([]byte, format.PageSize))
+	x.overwrite(0)
+	x.powerCut()
+	x.mustHold()
+}

@@ -176,11 +176,22 @@ func mustMatch(tb testing.TB, v *Volume, p *plane, rng *rand.Rand) {
 
 // evict takes every page out of RAM that may go. So a page that an operation needs and does not
 // hold is missing when the operation is applied.
-func evict(s *Store) {
+func evict(s *Store) { eachPage(s, s.pg.Evict) }
+
+// displace is evict, but most pages of words go to the shelf.
+func displace(s *Store) {
+	eachPage(s, func(id uint32) {
+		if s.pg.Shelve(id); (uint64(id)+uint64(s.pg.Reads()))%4 == 0 {
+			s.pg.Evict(id)
+		}
+	})
+}
+
+func eachPage(s *Store, change func(id uint32)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for id := uint32(1); id < s.pg.End(); id++ {
-		s.pg.Evict(id)
+		change(id)
 	}
 }
 

@@ -1,7 +1,7 @@
 package pages
 
-// churn tells whether pages leave RAM soon after they have come. Patches do not pay then: few pages get a second one,
-// and many would be read again only to be folded.
+// churn tells whether pages leave RAM soon after they have come. Then only pages on the shelf get patches. Few others
+// would get a second one, and many would be read again only to be folded.
 type churn struct {
 	high           bool
 	changes, reads int // of lines and of pages, since high was set

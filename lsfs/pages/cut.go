@@ -33,7 +33,6 @@ type Cut struct {
 	taken    []uint32     // pages taken and not placed yet
 	last     format.Addr  // of the page of the directory that was written last
 	released []uint32     // segments that lose a page when the checkpoint is durable
-	left     atomic.Int64 // pages that are not written
 	spared   atomic.Int64 // see Spared
 }
 
@@ -51,7 +50,7 @@ type parentsOf struct{ id, parents uint32 }
 func (pg *Pager) Cut() *Cut { return &Cut{pg: pg} }
 
 // Left returns how many pages of the cut are not written yet. It needs no lock.
-func (c *Cut) Left() int64 { return c.left.Load() }
+func (c *Cut) Left() int64 { return c.pg.nLeft.Load() }
 
 // Spared counts the pages of which the last cut has only new patches. A start from the checkpoint before may make all
 // of them dirty. Spared needs no lock.
@@ -91,7 +90,7 @@ func (c *Cut) Begin() {
 		c.tallies = append(c.tallies, tally{id, p.parents, p.count})
 	}
 	c.list = live
-	c.left.Store(int64(len(live)) + pg.Patches.dirty.Load())
+	pg.nLeft.Store(int64(len(live)) + pg.Patches.dirty.Load())
 	c.spared.Store(pg.Patches.Fresh())
 	c.patches, c.added = pg.Patches.beginCut()
 	pg.nDirty.Store(0)
@@ -131,6 +130,10 @@ func (c *Cut) TakePages(buf []byte, limit int) []uint32 {
 		case p.flags&cut != 0:
 			copy(to, pg.mem(p.frame))
 			p.flags = p.flags&^cut | staged
+			if pg.Patches.churn.high && pg.shelf.wants(id) { // so its next changes can be patches
+				pg.makeSpare()
+				pg.shelf.put(id, to)
+			}
 		default:
 			format.Invariant("REFS", "page %d of the cut is gone", id)
 		}
@@ -155,7 +158,7 @@ func (c *Cut) PlacePages(base format.Addr, sums []uint32) (identities int64) {
 		c.setEntry(id, e)
 	}
 	c.next += len(c.taken)
-	c.left.Add(-int64(len(c.taken)))
+	pg.nLeft.Add(-int64(len(c.taken)))
 	c.taken = c.taken[:0]
 	return identities
 }
@@ -242,7 +245,7 @@ func (c *Cut) TakeDirectory(buf []byte, limit int) []uint32 {
 		}
 	}
 	if len(c.taken) == 0 {
-		c.left.Store(0)
+		c.pg.nLeft.Store(0)
 	}
 	return c.taken
 }

@@ -40,6 +40,13 @@ func (pg *Pager) Fault(id uint32, hold bool) error {
 			pg.mu.RUnlock()
 			return nil
 		}
+		if pg.shelf.has(id) {
+			pg.mu.RUnlock()
+			pg.mu.Lock()
+			pg.Unshelve(id)
+			pg.mu.Unlock()
+			continue
+		}
 		e := *pg.entry(id)
 		held := pg.disks.Hold(e.Addr)
 		pg.mu.RUnlock()

@@ -66,12 +66,15 @@ func (pg *Pager) fetcher() *many {
 // readMany reads up to manyMax pages at once, and says whether it got all of them. It leaves to Fault the pages that
 // are damaged, that could not be read before, or that have moved meanwhile.
 func (pg *Pager) readMany(m *many, ids []uint32, hold bool) (all bool) {
-	all = true
+	all, m.shelved = true, m.shelved[:0]
 	pg.mu.RLock()
 	for _, id := range ids {
-		if pg.Missing(id) {
+		switch {
+		case pg.Missing(id) && pg.shelf.has(id):
+			m.shelved = append(m.shelved, id)
+		case pg.Missing(id):
 			all = !pg.Unreadable(id) && m.add(pg, id) && all
-		} else if hold {
+		case hold:
 			pg.Hold(id)
 		}
 	}
@@ -90,6 +93,11 @@ func (pg *Pager) readMany(m *many, ids []uint32, hold bool) (all bool) {
 	})
 	pg.mu.Lock()
 	defer pg.mu.Unlock()
+	for _, id := range m.shelved {
+		if all = pg.Unshelve(id) && all; hold {
+			pg.Hold(id)
+		}
+	}
 	for _, p := range m.got {
 		if pg.stands(p.standing) {
 			pg.install(p.id, p.content, p.summary)

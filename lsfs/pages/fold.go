@@ -7,7 +7,7 @@ import "github.com/twinsan/twinsan/lsfs/format"
 // and changes few pages of the directory, and the segments of the last lap become empty without the cleaner.
 //
 // The hand makes a lap while most of the ring's limit is filled. It also makes one while a quarter of the frames get
-// other pages, because an evicted page has to be read before it is folded.
+// other pages, because an evicted page has to be read before it is folded. That does not apply in high churn.
 //
 // The ring may fill up all the same: its limit falls, or a start has only guessed where the hand was. Then one pass
 // over all bands folds those with the oldest chains.
@@ -83,8 +83,9 @@ func (ps *Patches) foldBand(n uint32, needs *Needs) bool {
 	for id := n * bandPages; id < min((n+1)*bandPages, ps.pg.n); id++ {
 		switch p := ps.pg.page(id); {
 		case p.chain == 0:
-		case p.frame != 0:
-			ps.pg.use(p.frame) // it should stay until the others are read
+		case ps.pg.Unshelve(id):
+			ps.pg.hold(p.frame) // while the others are expanded
+			ps.pg.use(p.frame)  // and should stay until the rest is read
 			ready = append(ready, id)
 		case p.flags&unreadable != 0:
 			needs.Reset()

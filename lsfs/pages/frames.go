@@ -23,7 +23,7 @@ type marks struct {
 // frames is the memory for the content of pages. It grows by slabs up to its bound.
 type frames struct {
 	slabs  [][]byte
-	pageIn []uint32 // by frame: the page in it; 0: free, patches, or content saved for a cut
+	pageIn []uint32 // by frame: the page in it; 0: free, patches, cells, or content saved for a cut
 	slots  []Slots  // by frame, for identity pages
 	marks  []marks
 	spare  []uint32 // free frames
@@ -107,27 +107,42 @@ func (fs *frames) release(f uint32) {
 	fs.spare = append(fs.spare, f)
 }
 
-// alloc finds a frame: a free one, a new one, or that of a clean page. If it finds no page that it may evict, it goes
-// beyond the bound rather than fail. Admission before each batch keeps that rare (BOUNDED).
+func (fs *frames) takeSpare() uint32 {
+	f := fs.spare[len(fs.spare)-1]
+	fs.spare = fs.spare[:len(fs.spare)-1]
+	return f
+}
+
+// alloc finds a frame.
 func (pg *Pager) alloc() uint32 {
-	if len(pg.spare) == 0 && pg.mayGrow() {
-		pg.addSlab()
-	}
-	if len(pg.spare) == 0 {
-		id := pg.sweep()
-		if id == 0 {
-			id = pg.sample()
-		}
-		if id != 0 {
-			pg.Evict(id)
-			pg.Patches.folder.evicted++
-		} else {
+	pg.makeSpare()
+	return pg.takeSpare()
+}
+
+// makeSpare provides a spare frame: a new one, one of the shelf, or that of a clean page. If it finds no page that it
+// may evict, it goes beyond the bound rather than fail. Admission before each batch keeps that rare (BOUNDED).
+func (pg *Pager) makeSpare() {
+	for len(pg.spare) == 0 {
+		if pg.mayGrow() || !pg.shelf.shrink() && !pg.displace() {
 			pg.addSlab()
 		}
 	}
-	f := pg.spare[len(pg.spare)-1]
-	pg.spare = pg.spare[:len(pg.spare)-1]
-	return f
+}
+
+// displace takes the frame from a page that was not used lately, and says whether it found one.
+func (pg *Pager) displace() bool {
+	id := pg.sweep()
+	if id == 0 {
+		if id = pg.sample(); id == 0 {
+			return false
+		}
+	}
+	pg.Shelve(id)
+	pg.shelf.tick()
+	if !pg.Patches.churn.high {
+		pg.Patches.folder.evicted++
+	}
+	return true
 }
 
 // searchSteps bounds the frames that sweep and sample look at, because all work on pages waits meanwhile.
@@ -135,9 +150,6 @@ const searchSteps = 4096
 
 // sweep moves the hand to a page that may be evicted and was not used since the hand passed it last. If all pages on
 // its way were used, it returns the first that may be evicted; 0: there is none.
-//
-// Keeping pages of maps longer than those of identities was tried and lost: random writes read a tenth fewer pages,
-// but fewer duplicates are found.
 func (pg *Pager) sweep() (id uint32) {
 	total := uint32(len(pg.slabs)) * slabFrames
 	for range searchSteps {
@@ -172,14 +184,22 @@ func (pg *Pager) evictable(f uint32) bool {
 	return pg.pageIn[f] != 0 && m.held&bit == 0 && pg.page(pg.pageIn[f]).flags&(dirty|cut|staged) == 0
 }
 
-// Evict takes a page out of RAM, if it is clean and not held.
+// Evict is Shelve, but the shelf keeps nothing of the page.
 func (pg *Pager) Evict(id uint32) {
+	pg.unframe(id)
+	pg.shelf.forget(id)
+}
+
+// unframe takes the frame from a page, if it is clean and not held, and says whether it did.
+func (pg *Pager) unframe(id uint32) bool {
 	p := pg.page(id)
-	if p.frame != 0 && pg.evictable(p.frame) {
-		pg.release(p.frame)
-		p.frame = 0
-		pg.nUsed.Add(-1)
+	if p.frame == 0 || !pg.evictable(p.frame) {
+		return false
 	}
+	pg.release(p.frame)
+	p.frame = 0
+	pg.nUsed.Add(-1)
+	return true
 }
 
 func (pg *Pager) place(id, f uint32, s Slots) {

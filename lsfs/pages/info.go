@@ -51,10 +51,10 @@ func (pg *Pager) Alive(id uint32) bool { return id < pg.n && pg.page(id).flags&a
 // Known reports whether an id that was read from a page names an existing page.
 func (pg *Pager) Known(id uint64) bool { return id != 0 && id < uint64(pg.n) && pg.Alive(uint32(id)) }
 
-// Resident says whether a page is in RAM.
+// Resident says whether a page has a frame.
 func (pg *Pager) Resident(id uint32) bool { return pg.page(id).frame != 0 }
 
-// Missing says whether a page must be read before it can be used.
+// Missing says whether a page must be read, or taken from the shelf, before it can be used.
 func (pg *Pager) Missing(id uint32) bool {
 	p := pg.page(id)
 	return p.flags&alive != 0 && p.frame == 0

@@ -18,12 +18,13 @@ const (
 // many reads many pages at once: one after the other, the reads would take many times as long. Pages that stand side by
 // side share a read.
 type many struct {
-	buf   []byte     // aligned
-	list  []standing // to be read; their addresses are held
-	runs  []run      // parts of list
-	reads [manyMax]device.Read
-	batch []*device.Read // a read for each run
-	got   []fetched      // of readMany
+	buf     []byte     // aligned
+	list    []standing // to be read; their addresses are held
+	runs    []run      // parts of list
+	reads   [manyMax]device.Read
+	batch   []*device.Read // a read for each run
+	got     []fetched      // of readMany
+	shelved []uint32       // of readMany: pages that need no read
 }
 
 // fetched is a page that was read and checked, and its content.

@@ -10,7 +10,7 @@ import (
 
 // The life of a page in RAM:
 //
-//	clean    in a frame or not, as the directory and its patches say: may be evicted
+//	clean    as the directory and its patches say: may be evicted, and may be on the shelf
 //	dirty    changed since the last cut: stays
 //	cut      changed before the cut of the running checkpoint and not written yet.
 //	         The first change after the cut saves a copy; the checkpoint writes that
@@ -61,12 +61,14 @@ type Pager struct {
 
 	families families
 	Patches  Patches
+	shelf    shelf
 
 	frames
 	saved map[uint32]uint32 // by page: the frame with its content for the running checkpoint
 	round uint64            // round of the committing role: pages held in it stay
 
 	nDirty   atomic.Int64
+	nLeft    atomic.Int64 // see Cut.Left
 	nDead    atomic.Int64 // dropped since the last cut
 	nUsed    atomic.Int64
 	nAlive   atomic.Int64
@@ -103,6 +105,7 @@ func (pg *Pager) clear() {
 	pg.ids, pg.dirty, pg.moved, pg.stood = nil, nil, nil, nil
 	pg.families.clear()
 	pg.Patches.clear(pg)
+	pg.shelf.clear(pg)
 	pg.frames, pg.saved = frames{max: pg.max}, make(map[uint32]uint32)
 	pg.n, pg.round = 1, 1
 	for _, n := range []*atomic.Int64{&pg.nDirty, &pg.nDead, &pg.nUsed, &pg.nAlive, &pg.nEntries, &pg.nShared} {
@@ -200,12 +203,18 @@ func (pg *Pager) Touch(id uint32) []byte {
 			pg.saved[id] = f
 			p.flags &^= cut
 		}
-		pg.Patches.endChain(id)
+		pg.outdate(id)
 		p.flags |= dirty
 		pg.dirty = append(pg.dirty, id)
 		pg.nDirty.Add(1)
 	}
 	return pg.mem(p.frame)
+}
+
+// outdate ends the patches and the cell of a page that becomes dirty or dead.
+func (pg *Pager) outdate(id uint32) {
+	pg.Patches.endChain(id)
+	pg.shelf.forget(id)
 }
 
 // SetParents sets the number of places that lead to a page. That alone does not make the page dirty: the next
@@ -240,7 +249,7 @@ func (pg *Pager) Drop(id uint32) {
 		format.Invariant("REFS", "page %d is dropped but has %d parents", id, p.parents)
 	}
 	pg.Leave(id)
-	pg.Patches.endChain(id)
+	pg.outdate(id)
 	if p.frame != 0 {
 		if p.flags&cut != 0 {
 			pg.saved[id] = p.frame // the checkpoint still writes it
@@ -280,6 +289,7 @@ func (pg *Pager) install(id uint32, content []byte, s summary) {
 	copy(pg.mem(f), content)
 	pg.admit(id, f, s)
 	pg.Patches.churn.reads++
+	pg.shelf.missed(id)
 }
 
 // summary is what a pager keeps beside the content of a page.

@@ -83,7 +83,7 @@ func (ps *Patches) Apply(id uint32, stored []byte) {
 // putWord sets word i of a resident page.
 func (pg *Pager) putWord(id uint32, i int, w uint64) {
 	const words = format.LineSize / 8
-	if !pg.Patches.takes(pg.page(id)) {
+	if !pg.Patches.takes(id) {
 		pg.Patches.churn.changes++
 		format.PutWord(pg.Touch(id), i, w)
 		return
@@ -91,6 +91,7 @@ func (pg *Pager) putWord(id uint32, i int, w uint64) {
 	line := *format.LineAt(pg.Data(id), i/words)
 	format.PutWord(line[:], i%words, w)
 	pg.putLine(id, i/words, &line)
+	pg.shelf.patch(id, i, w)
 }
 
 // putLine sets line i of a resident page. The count of an identity page includes the change already. The caller has the
@@ -98,7 +99,7 @@ func (pg *Pager) putWord(id uint32, i int, w uint64) {
 func (pg *Pager) putLine(id uint32, i int, content *format.Line) {
 	p, ps := pg.page(id), &pg.Patches
 	ps.churn.changes++
-	if !ps.takes(p) || !ps.streak[p.kind].admits(id) {
+	if !ps.takes(id) || !ps.streak[p.kind].admits(id) {
 		*format.LineAt(pg.Touch(id), i) = *content
 		return
 	}
@@ -124,9 +125,10 @@ func (pg *Pager) putLine(id uint32, i int, content *format.Line) {
 }
 
 // takes says whether the next change of a page can be a patch. The directory must name its newest stored form.
-func (ps *Patches) takes(p *page) bool {
+func (ps *Patches) takes(id uint32) bool {
+	p := ps.pg.page(id)
 	return p.flags&(dirty|cut|staged) == 0 && p.frame != 0 && p.chain.Len() < format.ChainMax &&
-		ps.next() < ps.stop
+		ps.next() < ps.stop && (!ps.churn.high || ps.pg.shelf.has(id))
 }
 
 // admits counts a change of a page, and says whether its streak is short.
@@ -195,10 +197,8 @@ func (ps *Patches) beginRound() {
 		return
 	}
 	clear(ps.streak[:])
-	n := 0
-	if ps.churn.judge(int(ps.pg.Pages()), ps.pg.max); !ps.churn.high {
-		n = max(0, min(ps.used()+stockPages, ps.ringLimit()))
-	}
+	ps.churn.judge(int(ps.pg.Pages()), ps.pg.max)
+	n := max(0, min(ps.used()+stockPages, ps.ringLimit()))
 	for len(ps.pages) < n {
 		ps.extend(ps.pg.alloc())
 	}

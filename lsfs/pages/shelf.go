@@ -1,0 +1,155 @@
+package pages
+
+import "github.com/twinsan/twinsan/lsfs/format"
+
+// shelf keeps condensed pages of words after they have lost their frames. Maps are a ninth of the metadata, but half of
+// the pages that random access needs. So in a pool of many times the frames, the shelf spares one of two reads.
+//
+// A cell has the content of its page, patches included. A page loses its cell when it becomes dirty or is dropped.
+type shelf struct {
+	pg *Pager
+	cells
+	evictions uint32   // the shelf's time
+	demand    int      // above 0: pages get cells; see missWeight
+	hand      int      // looks for cells that are too old
+	guests    []uint32 // the pages that were expanded last, in a ring
+	expanded  int
+	scratch   cell
+}
+
+const (
+	// missWeight: pages get cells while a page of words is missed more often than once in so many evictions. Access in
+	// order misses one in nine. It has more use for pages of identities, without which no duplicate is found.
+	missWeight = 6
+	// cellLife: an unused cell stays until the frames have got other pages so many times. Cells do not displace each
+	// other, because under random access that would be work without gain.
+	cellLife = 8
+	// An expanded page is a guest: it soon gives its frame to another one. Guests take at most guestsMax frames, or one
+	// in guestPart. One page in settleEach stays as if it had been read, so that busy pages are not expanded each time.
+	guestsMax, guestPart, settleEach = 2048, 16, 16
+)
+
+func (s *shelf) clear(pg *Pager) {
+	*s = shelf{pg: pg, cells: cells{frames: &pg.frames, places: make(map[uint32]uint32)}}
+}
+
+// limit is how many frames the cells may take: five eighths of all, and an eighth stays for clean pages (BOUNDED).
+func (s *shelf) limit() int {
+	pg := s.pg
+	fixed := int(pg.nDirty.Load()+pg.nLeft.Load()) + len(pg.held) + len(pg.Patches.pages)
+	eighth := pg.max / slabFrames * slabFrames / 8 // frames come in whole slabs
+	return max(0, min(5*eighth, 7*eighth-fixed))
+}
+
+// find returns the cell of a page, or nil. It is valid until a cell is removed, as by alloc.
+func (s *shelf) find(id uint32) *cell {
+	if s.pg.page(id).kind == format.WordPage { // spares the others a miss of the processor's cache
+		if i, ok := s.places[id]; ok {
+			return s.at(int(i))
+		}
+	}
+	return nil
+}
+
+func (s *shelf) has(id uint32) bool { return s.find(id) != nil }
+
+// missed counts a page that has to be read or expanded.
+func (s *shelf) missed(id uint32) {
+	if s.pg.page(id).kind == format.WordPage {
+		s.demand = min(s.demand+missWeight, s.pg.max)
+	}
+}
+
+// wants says whether a clean page should get a cell.
+func (s *shelf) wants(id uint32) bool {
+	return s.demand > 0 && s.pg.page(id).kind == format.WordPage && len(s.row) < s.limit() && !s.has(id)
+}
+
+// put gives a page a cell, if it can be condensed. A frame must be spare, and may be that of content.
+func (s *shelf) put(id uint32, content []byte) {
+	if c := &s.scratch; c.condense(content) {
+		c.id, c.used = id, s.evictions
+		s.add(c)
+	}
+}
+
+// patch sets word i in the cell of a page, if it has one.
+func (s *shelf) patch(id uint32, i int, w uint64) {
+	if c := s.find(id); c != nil && !c.set(i, w) {
+		s.remove(c)
+	}
+}
+
+// forget removes the cell of a page, if it has one.
+func (s *shelf) forget(id uint32) {
+	if c := s.find(id); c != nil {
+		s.remove(c)
+	}
+}
+
+// next moves the hand to the next cell. There must be one.
+func (s *shelf) next() *cell {
+	s.hand = (s.hand + 1) % s.count()
+	return s.at(s.hand)
+}
+
+// tick counts an eviction, and now and then removes the next cell if it is too old.
+func (s *shelf) tick() {
+	s.demand = max(s.demand-1, -s.pg.max/4)
+	if s.evictions++; s.evictions%2 > 0 || s.count() == 0 {
+		return
+	}
+	if c := s.next(); cellLife*s.pg.max < int(s.evictions-c.used) {
+		s.remove(c)
+	}
+}
+
+// shrink removes the next cell if the shelf is beyond its limit.
+func (s *shelf) shrink() bool {
+	if len(s.row) <= s.limit() {
+		return false
+	}
+	s.remove(s.next())
+	return true
+}
+
+// Shelve takes the frame from a page, if it is clean and not held. The shelf may keep the content.
+func (pg *Pager) Shelve(id uint32) {
+	if f := pg.page(id).frame; pg.unframe(id) && pg.shelf.wants(id) {
+		pg.shelf.put(id, pg.mem(f))
+	}
+}
+
+// Unshelve makes a page resident if that needs no read, and says whether the page is resident.
+func (pg *Pager) Unshelve(id uint32) bool {
+	s := &pg.shelf
+	if pg.Resident(id) || !s.has(id) {
+		return pg.Resident(id)
+	}
+	s.missed(id)
+	s.host(id)
+	pg.makeSpare()
+	c := s.find(id)
+	if c == nil {
+		return false // it has made room
+	}
+	f := pg.takeSpare()
+	pg.page(id).flags &^= unreadable
+	pg.place(id, f, Slots{})
+	c.used = s.evictions
+	c.expand(pg.mem(f))
+	return true
+}
+
+// host makes a page the newest guest, and evicts the oldest.
+func (s *shelf) host(id uint32) {
+	if s.expanded++; s.expanded%settleEach == 0 {
+		return
+	}
+	if s.guests == nil {
+		s.guests = make([]uint32, min(guestsMax, s.pg.max/guestPart+1))
+	}
+	oldest := &s.guests[s.expanded%len(s.guests)]
+	s.pg.unframe(*oldest)
+	*oldest = id
+}
