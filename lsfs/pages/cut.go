@@ -130,7 +130,7 @@ func (c *Cut) TakePages(buf []byte, limit int) []uint32 {
 		case p.flags&cut != 0:
 			copy(to, pg.mem(p.frame))
 			p.flags = p.flags&^cut | staged
-			if pg.Patches.churn.high && pg.shelf.wants(id) { // so its next changes can be patches
+			if pg.Patches.churn.high && pg.shelf.admits(id) { // so its next changes can be patches
 				pg.makeSpare()
 				pg.shelf.put(id, to)
 			}

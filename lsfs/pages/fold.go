@@ -76,17 +76,17 @@ func (f *folder) reckon(ringLimit, frames int) {
 	f.due, f.grown, f.evicted = min(f.due, 1), 0, 0
 }
 
-// foldBand folds all pages of a band or none: the start of the ring moves on only if no chain of a band is left.
+// foldBand folds a band once all its pages are in RAM: the start of the ring moves on only if no chain of it is left.
 func (ps *Patches) foldBand(n uint32, needs *Needs) bool {
-	var ids [bandPages]uint32
-	ready := ids[:0]
+	resident, shelved := make([]uint32, 0, bandPages), make([]uint32, 0, bandPages)
 	for id := n * bandPages; id < min((n+1)*bandPages, ps.pg.n); id++ {
 		switch p := ps.pg.page(id); {
 		case p.chain == 0:
-		case ps.pg.Unshelve(id):
-			ps.pg.hold(p.frame) // while the others are expanded
-			ps.pg.use(p.frame)  // and should stay until the rest is read
-			ready = append(ready, id)
+		case p.frame != 0:
+			ps.pg.use(p.frame) // it should stay until the others are read
+			resident = append(resident, id)
+		case ps.pg.shelf.has(id):
+			shelved = append(shelved, id)
 		case p.flags&unreadable != 0:
 			needs.Reset()
 			ps.folder.due, ps.folder.pass = 0, 0
@@ -98,7 +98,10 @@ func (ps *Patches) foldBand(n uint32, needs *Needs) bool {
 	if len(needs.Missing) > 0 {
 		return false
 	}
-	for _, id := range ready {
+	for _, id := range append(resident, shelved...) { // in this order, because expanding a page may evict a clean one
+		if !ps.pg.Unshelve(id) {
+			return false
+		}
 		ps.pg.Touch(id)
 	}
 	return true

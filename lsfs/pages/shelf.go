@@ -10,7 +10,8 @@ type shelf struct {
 	pg *Pager
 	cells
 	evictions uint32   // the shelf's time
-	demand    int      // above 0: pages get cells; see missWeight
+	demand    int      // above 0: evicted pages get cells; see missWeight
+	ceded     int      // frames that the shelf had to give up lately; see regainEach
 	hand      int      // looks for cells that are too old
 	guests    []uint32 // the pages that were expanded last, in a ring
 	expanded  int
@@ -18,12 +19,15 @@ type shelf struct {
 }
 
 const (
-	// missWeight: pages get cells while a page of words is missed more often than once in so many evictions. Access in
+	// missWeight: there is demand while a page of words is missed more often than once in so many evictions. Access in
 	// order misses one in nine. It has more use for pages of identities, without which no duplicate is found.
 	missWeight = 6
 	// cellLife: an unused cell stays until the frames have got other pages so many times. Cells do not displace each
 	// other, because under random access that would be work without gain.
 	cellLife = 8
+	// regainEach: the shelf takes back one ceded frame in so many evictions. Else it would grow after each checkpoint,
+	// and lose the new cells before the next one.
+	regainEach = 128
 	// An expanded page is a guest: it soon gives its frame to another one. Guests take at most guestsMax frames, or one
 	// in guestPart. One page in settleEach stays as if it had been read, so that busy pages are not expanded each time.
 	guestsMax, guestPart, settleEach = 2048, 16, 16
@@ -33,13 +37,15 @@ func (s *shelf) clear(pg *Pager) {
 	*s = shelf{pg: pg, cells: cells{frames: &pg.frames, places: make(map[uint32]uint32)}}
 }
 
-// limit is how many frames the cells may take: five eighths of all, and an eighth stays for clean pages (BOUNDED).
-func (s *shelf) limit() int {
-	pg := s.pg
-	fixed := int(pg.nDirty.Load()+pg.nLeft.Load()) + len(pg.held) + len(pg.Patches.pages)
-	eighth := pg.max / slabFrames * slabFrames / 8 // frames come in whole slabs
-	return max(0, min(5*eighth, 7*eighth-fixed))
-}
+// eighth is that part of the frames, which come in whole slabs.
+func (s *shelf) eighth() int { return s.pg.max / slabFrames * slabFrames / 8 }
+
+// most is how many frames the cells may take.
+func (s *shelf) most() int { return 5 * s.eighth() }
+
+// pays says whether two thirds of all pages of words fit. With fewer, nearly each batch still waits for reads of
+// leaves, and the cells cost more than they spare.
+func (s *shelf) pays() bool { return 2*int(s.pg.Pages()-s.pg.EntryPages()) <= 3*cellsPerFrame*s.most() }
 
 // find returns the cell of a page, or nil. It is valid until a cell is removed, as by alloc.
 func (s *shelf) find(id uint32) *cell {
@@ -60,9 +66,9 @@ func (s *shelf) missed(id uint32) {
 	}
 }
 
-// wants says whether a clean page should get a cell.
-func (s *shelf) wants(id uint32) bool {
-	return s.demand > 0 && s.pg.page(id).kind == format.WordPage && len(s.row) < s.limit() && !s.has(id)
+// admits says whether a clean page may get a cell.
+func (s *shelf) admits(id uint32) bool {
+	return s.pg.page(id).kind == format.WordPage && len(s.row) < s.most()-s.ceded && s.pays() && !s.has(id)
 }
 
 // put gives a page a cell, if it can be condensed. A frame must be spare, and may be that of content.
@@ -96,7 +102,10 @@ func (s *shelf) next() *cell {
 // tick counts an eviction, and now and then removes the next cell if it is too old.
 func (s *shelf) tick() {
 	s.demand = max(s.demand-1, -s.pg.max/4)
-	if s.evictions++; s.evictions%2 > 0 || s.count() == 0 {
+	if s.evictions++; s.evictions%regainEach == 0 {
+		s.ceded = max(s.ceded-1, 0)
+	}
+	if s.evictions%2 > 0 || s.count() == 0 {
 		return
 	}
 	if c := s.next(); cellLife*s.pg.max < int(s.evictions-c.used) {
@@ -104,18 +113,21 @@ func (s *shelf) tick() {
 	}
 }
 
-// shrink removes the next cell if the shelf is beyond its limit.
+// shrink removes the next cell if less than an eighth of the frames is left for pages that may be evicted (BOUNDED).
 func (s *shelf) shrink() bool {
-	if len(s.row) <= s.limit() {
+	pg := s.pg
+	fixed := int(pg.nDirty.Load()+pg.nLeft.Load()) + len(pg.held) + len(pg.Patches.pages)
+	if len(s.row) == 0 || len(s.row)+fixed <= 7*s.eighth() {
 		return false
 	}
 	s.remove(s.next())
+	s.ceded = s.most() - len(s.row)
 	return true
 }
 
 // Shelve takes the frame from a page, if it is clean and not held. The shelf may keep the content.
 func (pg *Pager) Shelve(id uint32) {
-	if f := pg.page(id).frame; pg.unframe(id) && pg.shelf.wants(id) {
+	if f := pg.page(id).frame; pg.unframe(id) && pg.shelf.demand > 0 && pg.shelf.admits(id) {
 		pg.shelf.put(id, pg.mem(f))
 	}
 }

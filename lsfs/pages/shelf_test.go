@@ -2,6 +2,7 @@ package pages
 
 import (
 	"maps"
+	"slices"
 	"testing"
 
 	"github.com/twinsan/twinsan/lsfs/format"
@@ -13,6 +14,9 @@ type shelving struct {
 	words Tree
 	model map[uint64]uint64
 }
+
+// surplus is a number of leaves of which most fit the shelf, but not all.
+const surplus = slabFrames * 7 / 4
 
 // newShelving has written so many leaves with one word each. No page is in RAM.
 func newShelving(t *testing.T, leaves uint64) *shelving {
@@ -73,30 +77,37 @@ func (x *shelving) browse(first, end uint64, identities int) float64 {
 // turns to other leaves, these get the cells.
 func TestShelfSparesReads(t *testing.T) {
 	const leaves = slabFrames * 9 / 8
-	x := newShelving(t, 2*leaves)
-	for _, first := range []uint64{0, leaves} {
-		x.browse(first, first+leaves, 1)
-		x.browse(first, first+leaves, 1)
+	x := newShelving(t, surplus)
+	for _, first := range []uint64{0, surplus - leaves} {
+		for range 2 {
+			x.browse(first, first+leaves, 1)
+		}
 		if part := x.browse(first, first+leaves, 1); part > 0.05 {
 			t.Errorf("leaves from %d on: %.2f were read", first, part)
 		}
 	}
 }
 
-// TestShelfYieldsToIdentities: where eight pages of identities come for each leaf, as in order, they keep the frames.
-func TestShelfYieldsToIdentities(t *testing.T) {
-	x := newShelving(t, 3*slabFrames)
-	if x.browse(0, 3*slabFrames, 8); x.shelf.count() > 0 {
-		t.Errorf("%d cells", x.shelf.count())
+// TestShelfStaysEmpty: the shelf takes no frames where it would spare few reads.
+func TestShelfStaysEmpty(t *testing.T) {
+	for _, c := range []struct {
+		name       string
+		leaves     uint64
+		identities int
+	}{{"as many identities as in order", surplus, 8}, {"too many leaves", 2 * slabFrames, 1}} {
+		x := newShelving(t, c.leaves)
+		if x.browse(0, c.leaves, c.identities); x.shelf.count() > 64 {
+			t.Errorf("%s: %d cells", c.name, x.shelf.count())
+		}
 	}
 }
 
-// TestShelfStaysBounded: a full shelf gives its frames to pages that cannot be evicted.
+// TestShelfStaysBounded: a full shelf gives its frames to pages that cannot be evicted, and takes them back slowly.
 func TestShelfStaysBounded(t *testing.T) {
 	const quarter = slabFrames / 4
-	x := newShelving(t, 2*slabFrames)
+	x := newShelving(t, surplus)
 	x.SetFrames(2*slabFrames - 1)
-	if x.browse(0, 2*slabFrames, 1); len(x.shelf.row) < slabFrames/2 || slabFrames*5/8 < len(x.shelf.row) {
+	if x.browse(0, surplus, 1); len(x.shelf.row) < slabFrames/2 || slabFrames*5/8 < len(x.shelf.row) {
 		t.Errorf("the shelf has %d frames", len(x.shelf.row))
 	}
 	for i := range uint64(2 * quarter) {
@@ -110,6 +121,10 @@ func TestShelfStaysBounded(t *testing.T) {
 	}
 	if x.FrameBytes() != slabBytes {
 		t.Errorf("%d bytes of frames", x.FrameBytes())
+	}
+	least := len(x.shelf.row)
+	if x.browse(0, surplus, 1); len(x.shelf.row) <= least || least+quarter/2 < len(x.shelf.row) {
+		t.Errorf("the shelf has grown from %d frames to %d", least, len(x.shelf.row))
 	}
 }
 
@@ -132,6 +147,28 @@ func TestShelvedPagesGetPatches(t *testing.T) {
 		t.Errorf("%d writes read %d pages, and wrote %d", rounds*writes, reads, written)
 	}
 	mustEqual(t, "words", read(t, x.Pager, x.words), x.model)
+}
+
+// TestBusyLeafGetsPatches: in high churn, a leaf that never loses its frame gets its cell from the checkpoint.
+func TestBusyLeafGetsPatches(t *testing.T) {
+	x := newShelving(t, 1)
+	x.browse(0, 1, 1)
+	leaf, _ := x.reach(x.words, WordShift, 0)
+	x.Touch(leaf)
+	x.checkpoint(func() {})
+	if x.setWord(1, 1); x.Info(leaf).Dirty {
+		t.Error("the leaf is dirty")
+	}
+}
+
+// TestExpandedPagesAreHeld: FaultAll keeps its promise for more pages than may be guests.
+func TestExpandedPagesAreHeld(t *testing.T) {
+	x := newShelving(t, slabFrames)
+	x.browse(0, slabFrames, 1)
+	ids := slices.Sorted(maps.Keys(x.shelf.places))[:manyMax]
+	if x.must(x.FaultAll(ids, true)); slices.ContainsFunc(ids, x.Missing) {
+		t.Error("a page is missing")
+	}
 }
 
 // TestShelfModel changes, drops, shelves and folds pages of words at random, also while a checkpoint is written. Some
