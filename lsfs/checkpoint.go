@@ -128,11 +128,11 @@ func (c *checkpointer) admit() error {
 func (c *checkpointer) relieve(cut func()) error {
 	s := c.s
 	most := int32(-1) // the most segments that were free so far
-	for futile := 0; c.room.tight() || c.room.dirtyHard <= s.pg.DirtyPages()+c.pages.Left(); {
+	for futile := 0; c.room.tight() || c.room.overloaded(); {
 		if err := c.store.Failure(); err != nil {
 			return err
 		}
-		if s.doubts.low.Load() && s.pg.DirtyPages()+c.pages.Left() < c.room.dirtyHard {
+		if s.doubts.low.Load() && !c.room.overloaded() {
 			return nil // a checkpoint would free nothing, and take space
 		}
 		c.awaited.Store(true)

@@ -302,7 +302,8 @@ const (
 //
 // The age counts by its fourth root. With its full weight, as log-structured file systems with one stream have it,
 // uniform overwriting at 90 % moves twice the bytes, and skewed overwriting no fewer: the streams already keep old
-// and young data apart.
+// and young data apart. Counting the pages that moves change was tried and lost: the cleaner then moves more pages than
+// it spares.
 func (c *cleaner) victim(need bool) (n uint32, ok bool) {
 	c.turn.Lock()
 	defer c.turn.Unlock()

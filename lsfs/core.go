@@ -122,6 +122,9 @@ func (c core) fetchEntries(list []BID) {
 	}
 }
 
+// turnover rises by one whenever a sixteenth of the frames have got pages from the devices.
+func (c core) turnover() int64 { return 16 * c.pg.Reads() / int64(c.pg.Frames()) }
+
 // entriesEnd is the slot behind the last one in use.
 func (c core) entriesEnd() uint64 {
 	c.mu.RLock()
@@ -286,10 +289,18 @@ func (c core) mendSuperblocks() (int, error) {
 // the caller has read there, or nil.
 func (c core) rewritePage(id uint32, at format.Addr, stored []byte) error {
 	live, err := c.pg.Rewrite(id, at, stored)
-	if live {
-		c.stats.cleaner.pages.Add(1)
+	if !live {
+		return err
 	}
-	return err
+	c.stats.cleaner.pages.Add(1)
+	// BOUNDED: dirty pages stay in RAM, and without operations nobody else looks at their number.
+	if c.overloaded() {
+		return c.checkpoint()
+	}
+	if c.ckpt.due() {
+		c.wake()
+	}
+	return nil
 }
 
 // rewriteDirectory is rewritePage for a page of the directory, which is in RAM.

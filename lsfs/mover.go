@@ -34,6 +34,7 @@ type mover struct {
 	moves  []move                  // staged, with addresses relative to the write
 	filled int                     // bytes of payload staged
 	placed []move                  // written, not logged yet
+	since  int64                   // turnover at the oldest move that is not logged
 	ahead  lookahead               // identities of the segment's blocks
 	found  format.Entry            // scratch
 	flaws  flaws                   // of the segment
@@ -51,6 +52,7 @@ type mover struct {
 type moverStore interface {
 	entry(b BID, e *format.Entry, f func()) (alive bool, err error)
 	fetchEntries(list []BID)
+	turnover() int64
 	rewritePage(id uint32, at format.Addr, stored []byte) error
 	rewriteDirectory(j int, at format.Addr)
 	fitsMoves(blocks, bytes int) bool
@@ -86,9 +88,16 @@ func (c *mover) put(moves []move, data []byte, fresh bool) error {
 		return err
 	}
 	if !c.fits(len(moves), len(data)) {
-		if err := c.write(); err != nil {
+		next := c.write
+		if c.since != c.core.turnover() {
+			next = c.complete // else the pages of the identities leave RAM, and are read again while operations wait
+		}
+		if err := next(); err != nil {
 			return err
 		}
+	}
+	if len(c.placed)+len(c.moves) == 0 {
+		c.since = c.core.turnover()
 	}
 	if p := &c.packing; fresh {
 		from := len(p.buf)

@@ -84,6 +84,9 @@ func (r *room) laden(long bool) bool {
 	return r.dirtyLate <= dirty || r.dirtySoft <= dirty && (long || dirty < r.state.pg.Pages()/densePart)
 }
 
+// overloaded says whether so many pages wait for checkpoints that no more may become dirty.
+func (r *room) overloaded() bool { return r.dirtyHard <= r.state.pg.DirtyPages()+r.cut.Left() }
+
 // levels is the room in the pool at one moment, as throttling and cleaning use it.
 type levels struct {
 	free    int32 // segments
