@@ -85,8 +85,8 @@ func (x *patchedPool) mustHold() {
 	mustCheck(x.t, x.s)
 }
 
-// TestPatchesSparePages: a pool gets patches when its roots may hold them twice, and not before. From then on its checkpoints
-// write few pages, also after the ring has gone round.
+// TestPatchesSparePages: a pool gets patches when its roots may hold them twice, and not before. From then on its
+// checkpoints write few pages, also after the ring has gone round.
 func TestPatchesSparePages(t *testing.T) {
 	t.Parallel()
 	x := newPatchedPool(t, format.RootOfPatches)

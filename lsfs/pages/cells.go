@@ -15,7 +15,7 @@ type cell struct {
 
 const cellsPerFrame = format.PageSize / int(unsafe.Sizeof(cell{}))
 
-// cells keeps cells in frames, in a row without gaps: the last one takes the place of one that is removed.
+// cells keeps cells in frames, in a row without gaps. Removing a cell moves the last cell into its place.
 type cells struct {
 	frames *frames
 	row    []uint32          // frames

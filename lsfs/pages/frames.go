@@ -184,7 +184,7 @@ func (pg *Pager) evictable(f uint32) bool {
 	return pg.pageIn[f] != 0 && m.held&bit == 0 && pg.page(pg.pageIn[f]).flags&(dirty|cut|staged) == 0
 }
 
-// Evict is Shelve, but the shelf keeps nothing of the page.
+// Evict is Shelve, but the shelf keeps nothing of the page. Tests use it to force a read.
 func (pg *Pager) Evict(id uint32) {
 	pg.unframe(id)
 	pg.shelf.forget(id)

@@ -139,11 +139,11 @@ func (pg *Pager) Unshelve(id uint32) bool {
 		return pg.Resident(id)
 	}
 	s.missed(id)
-	s.host(id)
+	s.addGuest(id)
 	pg.makeSpare()
 	c := s.find(id)
 	if c == nil {
-		return false // it has made room
+		return false // makeSpare has removed this cell
 	}
 	f := pg.takeSpare()
 	pg.page(id).flags &^= unreadable
@@ -153,8 +153,8 @@ func (pg *Pager) Unshelve(id uint32) bool {
 	return true
 }
 
-// host makes a page the newest guest, and evicts the oldest.
-func (s *shelf) host(id uint32) {
+// addGuest makes a page the newest guest, and evicts the oldest.
+func (s *shelf) addGuest(id uint32) {
 	if s.expanded++; s.expanded%settleEach == 0 {
 		return
 	}

@@ -96,7 +96,7 @@ func TestShelfStaysEmpty(t *testing.T) {
 		identities int
 	}{{"as many identities as in order", surplus, 8}, {"too many leaves", 2 * slabFrames, 1}} {
 		x := newShelving(t, c.leaves)
-		if x.browse(0, c.leaves, c.identities); x.shelf.count() > 64 {
+		if x.browse(0, c.leaves, c.identities); x.shelf.count() > 0 {
 			t.Errorf("%s: %d cells", c.name, x.shelf.count())
 		}
 	}
