@@ -98,5 +98,5 @@ func (s *Store) keepBudget(reserved int64) {
 func (r *room) bounds() {
 	frames := int64(r.state.pg.Frames())
 	r.dirtySoft, r.dirtyLate, r.dirtyHard = frames/4, frames*3/8, frames*5/8
-	r.patchedMost = patchedMost
+	r.dirtyCheap = dirtyCheap
 }

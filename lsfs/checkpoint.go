@@ -19,8 +19,9 @@ import (
 //	         position are copied
 //	pages    written in commits of 1 MiB; a page of the cut is saved before an
 //	         operation changes it
-//	dirs     the changed pages of the page directory, and the new patches
-//	root     the copied state and the places of the directory pages
+//	dirs     changed pages of the page directory, and the new patches
+//	root     the copied state, the places of the directory pages, and the entries
+//	         that these lack
 //	super    the places of the root, on all devices
 //	done     pages that only the previous checkpoint named are released, quarantine
 //	         moves on
@@ -68,7 +69,7 @@ type checkpointer struct {
 type underway struct {
 	number   uint64
 	root     []byte
-	content  format.Root // of root; the next cut reuses its lists of segments
+	content  format.Root // of root; the next cut reuses its long lists
 	halted   bool        // no segment is freed, see doubts.low
 	dangling bool        // see doubts.dangling
 	devices  disks.List
@@ -94,7 +95,7 @@ func (c *checkpointer) due() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return !c.running && !c.closed &&
-		(c.cuts < c.wanted || c.backlog.fills(1) || c.room.laden(c.backlog.fills(2)) || c.room.cheap())
+		(c.cuts < c.wanted || c.backlog.fills(1) || c.room.laden(c.backlog.fills(2)) || c.room.cheap(1))
 }
 
 // numbers returns the numbers of the last cut and of the last durable checkpoint.
@@ -177,6 +178,7 @@ func (c *checkpointer) beginCut(pos format.Position, progress uint64) {
 		NextBID: uint64(makeBID(uint64(s.nextBID), s.newest)), Stored: uint64(s.stored.Load()),
 		Identities: format.Tree{Top: s.identities.Top, Height: s.identities.Height},
 		Dormant:    dormant, Live: c.content.Live, Free: c.content.Free, Ages: c.content.Ages,
+		Amendments: c.content.Amendments,
 	}
 	c.devices = c.supers.List()
 	c.halted, c.dangling = s.doubts.low.Load(), s.doubts.dangling
@@ -259,7 +261,8 @@ func (c *checkpointer) writeCheckpoint() error {
 	s.mu.RLock()
 	c.pages.Describe(&c.content)
 	s.mu.RUnlock()
-	c.content.Version = c.version.Load() // after Describe: the version rises before any family or patch
+	c.pages.Amend(&c.content)
+	c.content.Version = c.version.Load() // last: the version rises before any family, patch or amendment
 	c.root = format.AppendRoot(c.root[:0], &c.content)
 	c.rootBytes.Store(int64(len(c.root)))
 	extents, err := c.writeRoot()
@@ -358,7 +361,7 @@ func (c *checkpointer) writePages() error {
 // of their reads, writes and flushes wait for its own. It may not when they would soon wait for its end, or when the
 // log for the next start grows long meanwhile.
 func (c *checkpointer) leisurely() bool {
-	return !c.awaited.Load() && !c.room.low() && !c.backlog.fills(8) &&
+	return !c.awaited.Load() && !c.room.low() && !c.backlog.fills(8) && !c.room.cheap(2) &&
 		c.s.pg.DirtyPages()+c.pages.Left() < c.room.dirtyLate
 }
 

@@ -143,6 +143,9 @@ func (d *dumper) root() {
 	fmt.Fprintf(d.w, "log: last commit %d, goes on in segment %d\n", p.Seq, p.Next)
 	fmt.Fprintf(d.w, "pages: %d in use, %d ids, directory of %d pages\n", s.pg.Pages(), s.pg.End()-1,
 		len(s.pg.Directory()))
+	if n := s.pg.Amendments.Len(); n > 0 {
+		fmt.Fprintf(d.w, "amendments: the root has %d entries of the directory\n", n)
+	}
 	if n := s.pg.YoungerPages(); n > 0 {
 		fmt.Fprintf(d.w, "families: %d leaves have an elder\n", n)
 	}

@@ -243,25 +243,31 @@ func TestRoomForSparedPages(t *testing.T) {
 	}
 }
 
-// TestCheapCheckpoint: many patched pages make a checkpoint due, unless it would write many others.
+// TestCheapCheckpoint: many changed pages make a checkpoint due, unless a later one would write much less.
 func TestCheapCheckpoint(t *testing.T) {
 	t.Parallel()
-	x := newPatchedPool(t, 0)
-	x.s.enter()
-	x.s.queue.mu.Lock()
-	x.s.patchedMost = 40
-	x.s.queue.mu.Unlock()
-	x.s.leave()
-	unasked := func() int64 {
+	for name, c := range map[string]struct {
+		version                uint32
+		patches, changed, root int64
+		due                    bool
+	}{
+		"patches":            {format.RootOfDoubles, 1 << 20, 40, 0, true},
+		"large root":         {format.RootOfAmendments, 1 << 20, 40, 100 << 10, false},
+		"scattered pages":    {format.RootOfAmendments, 0, 20, 0, true},
+		"without amendments": {format.RootOfDoubles, 0, 20, 0, false},
+		"dense pages":        {format.RootOfAmendments, 0, 40, 0, false},
+	} {
+		x := newPatchedPool(t, c.version)
+		x.s.pg.Patches.Limit(c.patches)
+		x.s.ckpt.rootBytes.Store(c.root)
+		x.s.enter()
+		x.s.queue.mu.Lock()
+		x.s.dirtyCheap = c.changed
+		x.s.queue.mu.Unlock()
+		x.s.leave()
 		before := x.s.Checkpoints()
-		x.overwrite(100)
-		return int64(x.s.Checkpoints()-before) - 1
-	}
-	if unasked() == 0 {
-		t.Error("no checkpoint was due")
-	}
-	x.s.ckpt.rootBytes.Store(1 << 20)
-	if n := unasked(); n > 0 {
-		t.Errorf("%d checkpoints with a large root", n)
+		if x.overwrite(100); (x.s.Checkpoints() > before+1) != c.due {
+			t.Errorf("%s: %d checkpoints", name, x.s.Checkpoints()-before)
+		}
 	}
 }

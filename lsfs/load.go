@@ -213,6 +213,7 @@ func (s *loader) loadRoot(checkpoint uint64, extents []format.Extent) (*format.R
 	}
 	c := s.ckpt
 	c.rootAt = extents
+	c.rootBytes.Store(int64(len(raw)))
 	c.number, c.cuts, c.done, c.wanted = root.Checkpoint, root.Checkpoint, root.Checkpoint, root.Checkpoint
 	if err := s.loadDirectory(root); err != nil {
 		return nil, err
@@ -240,7 +241,7 @@ func (s *loader) loadDirectory(root *format.Root) error {
 	if clearing.Wait(); err != nil {
 		return err
 	}
-	return s.pg.LoadPages(func(a format.Addr) bool {
+	return s.pg.LoadPages(root.Amendments, func(a format.Addr) bool {
 		if !s.segs.Valid(a, format.PageSize) {
 			return false
 		}

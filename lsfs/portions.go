@@ -12,6 +12,7 @@ type portions struct {
 	ops, blocks   int    // of a batch
 	commits       int    // that replay reads before it applies them
 	pages         int    // of a commit of a checkpoint
+	amend         int    // changed pages of the directory from which on a checkpoint makes amendments
 	moves, merges int    // of a task
 }
 
@@ -20,7 +21,7 @@ const movesPerTask = 512
 
 var shipped = portions{
 	unmap: unmapSlice, clone: cloneSlice, shed: shedLeaves, ops: batchOps, blocks: batchBlocks,
-	commits: windowCommits, pages: pagesPerCommit, moves: movesPerTask, merges: mergesMax,
+	commits: windowCommits, pages: pagesPerCommit, amend: pagesPerCommit, moves: movesPerTask, merges: mergesMax,
 }
 
 // unmapSlice is the largest number of blocks that are unmapped while the lock is held once. A larger unmap is applied

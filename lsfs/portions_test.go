@@ -28,5 +28,6 @@ func somePortions(rng *rand.Rand) portions {
 	p.commits = some(1, windowCommits)
 	p.pages = some(1, pagesPerCommit)
 	p.moves, p.merges = some(1, movesPerTask), some(1, mergesMax)
+	p.amend = 1
 	return p
 }

@@ -27,8 +27,8 @@ func (c *checkpointer) setVersion(version uint32) {
 	c.allowFeatures()
 }
 
-// allowFeatures allows families and patches if the roots can hold them. It need not wait for a checkpoint: they leave
-// no trace in the log, so an older root and the log behind it stay valid.
+// allowFeatures allows families, patches and amendments if the roots can hold them. It need not wait for a checkpoint:
+// they leave no trace in the log, so an older root and the log behind it stay valid.
 func (c *checkpointer) allowFeatures() {
 	version := c.version.Load()
 	if format.RootOfFamilies <= version {
@@ -36,6 +36,9 @@ func (c *checkpointer) allowFeatures() {
 	}
 	if format.RootOfDoubles <= version {
 		c.s.pg.Patches.Allow()
+	}
+	if format.RootOfAmendments <= version {
+		c.s.pg.Amendments.Allow(c.s.portions.amend)
 	}
 }
 

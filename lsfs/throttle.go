@@ -70,7 +70,7 @@ type room struct {
 
 	// Dirty pages at which a checkpoint begins (see laden), and at which operations wait for it.
 	dirtySoft, dirtyLate, dirtyHard int64
-	patchedMost                     int64 // see the constant of this name
+	dirtyCheap                      int64 // see the constant of this name
 }
 
 // densePart: when one page in so many is dirty, random writes mostly change pages that are dirty already.
@@ -82,6 +82,25 @@ const densePart = 4
 func (r *room) laden(long bool) bool {
 	dirty := r.state.pg.DirtyPages()
 	return r.dirtyLate <= dirty || r.dirtySoft <= dirty && (long || dirty < r.state.pg.Pages()/densePart)
+}
+
+const (
+	// dirtyCheap is the number of changed pages at which a cheap checkpoint is due. A replay has to read most of them,
+	// however much RAM the node has.
+	dirtyCheap = 1 << 15
+	// rootShare: a cheap checkpoint has so many changed pages for each page of its root.
+	rootShare = 8
+)
+
+// cheap says whether one nth of the pages has changed for which a checkpoint spares the next start many reads, at
+// little cost. Waiting would save only roots, as long as most changes are patches. The same holds if few changes meet
+// a dirty page, and the directory takes amendments.
+func (r *room) cheap(n int64) bool {
+	pg := r.state.pg
+	changed, patched := pg.DirtyPages(), pg.Patches.Fresh()
+	whole := changed - patched
+	return max(r.dirtyCheap, rootShare*r.rootBytes.Load()/format.PageSize) <= n*changed &&
+		(whole < patched/2 || pg.Amendments.Allowed() && whole < pg.Pages()/densePart)
 }
 
 // overloaded says whether so many pages wait for checkpoints that no more may become dirty.
@@ -128,12 +147,16 @@ func (r *room) span() int32 {
 
 // reserve is the number of segments that operations must leave free. It has room for the next piece of work, and twice
 // the room for the pages that are dirty now, because others become dirty while these are written. It also has
-// room for the pages that the last checkpoint has spared.
+// room for the pages that the last checkpoint has spared, and for the overhead of checkpoints.
 func (r *room) reserve() int32 {
 	pages := r.state.pg.DirtyPages() + r.cut.Left()
-	size := int64(r.state.segs.Bytes)
-	return int32(reserveSegments + (r.pieceBytes()+(2*(pages+pages/64)+r.cut.Spared())*format.PageSize)/size)
+	bytes := r.pieceBytes() + (2*(pages+pages/64)+r.cut.Spared())*format.PageSize + r.overhead()
+	return int32(reserveSegments + bytes/int64(r.state.segs.Bytes))
 }
+
+// overhead is the room for the whole directory, and for the roots of three checkpoints. In a pool of many TiB these
+// take more than the fixed segments of each limit.
+func (r *room) overhead() int64 { return r.state.pg.DirectoryBytes() + 3*r.rootBytes.Load() }
 
 // pieceBytes is the room for the pages that the next piece of work may make dirty.
 func (r *room) pieceBytes() int64 {
@@ -152,7 +175,7 @@ func pageBytes(pages int64) int64 { return pages * format.PageSize * 9 / 8 }
 // unwritten is the space that the next checkpoint takes for the pages that are dirty now, and two small checkpoints
 // after it. After a crash it may also have to write the pages that the last one has spared.
 func (r *room) unwritten() int64 {
-	return pageBytes(r.state.pg.DirtyPages()+r.cut.Left()+r.cut.Spared()) + 2*r.rootBytes.Load()
+	return pageBytes(r.state.pg.DirtyPages()+r.cut.Left()+r.cut.Spared()) + r.overhead()
 }
 
 // freeBytes is what can be appended before the last free segment is full.

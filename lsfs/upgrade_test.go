@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"compress/gzip"
 	"context"
+	"fmt"
 	"io"
 	"os"
 	"testing"
@@ -14,8 +15,8 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// openSample returns what opens a pool from its image, again and again.
-func openSample(t *testing.T, path string) func() *Store {
+// sampleConfig is that of a pool on a copy of its image.
+func sampleConfig(t *testing.T, path string) Config {
 	f, err := os.Open(path)
 	if err != nil {
 		t.Fatal(err)
@@ -30,11 +31,17 @@ func openSample(t *testing.T, path string) func() *Store {
 		t.Fatal(err)
 	}
 	disk := flatDisk(raw)
+	return Config{
+		Devices: []string{"flat"}, OpenDevice: func(string) (device.Device, error) { return disk, nil },
+		Key: testKey, L1Bytes: 1 << 20, MetadataBytes: 8 << 20, IndexBytes: 64 << 10,
+	}
+}
+
+// openSample returns what opens a pool from its image, again and again.
+func openSample(t *testing.T, path string) func() *Store {
+	c := sampleConfig(t, path)
 	return func() *Store {
-		s, err := Open(context.Background(), Config{
-			Devices: []string{"flat"}, OpenDevice: func(string) (device.Device, error) { return disk, nil },
-			Key: testKey, L1Bytes: 1 << 20, MetadataBytes: 8 << 20, IndexBytes: 64 << 10,
-		})
+		s, err := Open(context.Background(), c)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -167,8 +174,8 @@ func TestOpenRoot6(t *testing.T) {
 	mustClose(t, s)
 }
 
-// TestOpenPatches opens pools with patches, without doubles and with. The volume got 2048 blocks. Then every 13th was
-// overwritten, with a checkpoint after each 50 writes. The last writes are in the log.
+// TestOpenPatches opens pools with patches, then also doubles, then also amendments. The volume got 2048 blocks. Then
+// every 13th was overwritten, with a checkpoint after each 50 writes. The last writes are in the log.
 func TestOpenPatches(t *testing.T) {
 	t.Parallel()
 	want := make([]uint64, 2048)
@@ -177,9 +184,18 @@ func TestOpenPatches(t *testing.T) {
 			want[i] += 10000
 		}
 	}
-	for path, doubles := range map[string]bool{"testdata/pool-root7.gz": false, "testdata/pool-root8.gz": true} {
+	for version := format.RootOfPatches; version <= format.RootOfAmendments; version++ {
+		path := fmt.Sprintf("testdata/pool-root%d.gz", version)
+		s, err := load(t.Context(), sampleConfig(t, path))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if n := s.pg.Amendments.Len(); len(patchesOf(s)) < 2 || (n > 0) != (version == format.RootOfAmendments) {
+			t.Errorf("%s: %d pages of patches, %d amendments", path, len(patchesOf(s)), n)
+		}
+		s.free()
 		open := openSample(t, path)
-		s := open()
+		s = open()
 		for range 3 {
 			if err := s.checkpoint(); err != nil {
 				t.Fatal(err)
@@ -187,7 +203,7 @@ func TestOpenPatches(t *testing.T) {
 		}
 		mustClose(t, s)
 		s = open()
-		if n := len(patchesOf(s)); (n > 0) != doubles {
+		if n := len(patchesOf(s)); (n > 0) != (version >= format.RootOfDoubles) {
 			t.Errorf("%s: %d pages of patches stay", path, n)
 		}
 		mustEqualAs(t, s.Volume(1), want, small)

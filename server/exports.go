@@ -41,15 +41,7 @@ func (n *Node) onChange(s *cluster.State) {
 			return
 		}
 	}
-	if s.Cluster.FeatureLevel >= cluster.LevelGroups {
-		n.store.RaiseRoot(format.RootOfGroups)
-	}
-	if s.Cluster.FeatureLevel >= cluster.LevelFamilies {
-		n.store.RaiseRoot(format.RootOfFamilies)
-	}
-	if s.Cluster.FeatureLevel >= cluster.LevelDoubles {
-		n.store.RaiseRoot(format.RootOfDoubles)
-	}
+	n.store.RaiseRoot(rootVersion(s.Cluster.FeatureLevel))
 	if s.Cluster.FeatureLevel >= cluster.LevelLost {
 		parts.replication.CarryLost()
 	}
@@ -209,4 +201,19 @@ func (n *Node) export(parts *serving, s *cluster.State, v *cluster.Volume) error
 		parts.scsi.PathsChanged(v.LUN)
 	}
 	return nil
+}
+
+// rootVersion is the version of the roots that pools write at a feature level.
+func rootVersion(level uint32) uint32 {
+	switch {
+	case level >= cluster.LevelAmends:
+		return format.RootOfAmendments
+	case level >= cluster.LevelDoubles:
+		return format.RootOfDoubles
+	case level >= cluster.LevelFamilies:
+		return format.RootOfFamilies
+	case level >= cluster.LevelGroups:
+		return format.RootOfGroups
+	}
+	return format.OldestRootVersion
 }

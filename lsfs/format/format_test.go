@@ -41,6 +41,7 @@ func sampleRoot() *Root {
 		Pages: 300, Directory: []Extent{{MakeAddr(1, 4096), PageSize, 1}, {MakeAddr(2, 4096), PageSize, 2}},
 		Elders:      []Extent{{MakeAddr(2, 8192), PageSize, 3}},
 		PatchesFrom: 9, Patches: []Extent{{MakeAddr(3, 8192), PageSize, 4}}, Doubles: []Addr{MakeAddr(4, 4096)},
+		Amendments: []Amendment{{7, DirEntry{MakeAddr(5, 4096), 6, 1, EntryPage, 9}}, {Page: 299}},
 	}
 }
 
@@ -81,6 +82,9 @@ func TestOtherVersions(t *testing.T) {
 		if version < RootOfPatches {
 			root.Patches = nil
 		}
+		if version < RootOfAmendments {
+			root.Amendments = nil
+		}
 		_, err := ParseRoot(AppendRoot(nil, root))
 		if known := OldestRootVersion <= version && version <= RootVersion; known != (err == nil) ||
 			!known && !errors.Is(err, ErrInvalid) || errors.Is(err, ErrVersion) != (RootVersion < version) {
@@ -99,6 +103,16 @@ func TestRootRoundTrip(t *testing.T) {
 	for n := range b {
 		if _, err := ParseRoot(b[:n]); !errors.Is(err, ErrInvalid) {
 			t.Fatalf("cut to %d of %d bytes: %v", n, len(b), err)
+		}
+	}
+}
+
+func TestBadAmendments(t *testing.T) {
+	for _, ids := range [][2]uint32{{0, 7}, {7, 7}, {8, 7}, {7, 300}} {
+		root := sampleRoot()
+		root.Amendments[0].Page, root.Amendments[1].Page = ids[0], ids[1]
+		if _, err := ParseRoot(AppendRoot(nil, root)); !errors.Is(err, ErrInvalid) {
+			t.Errorf("pages %v: %v", ids, err)
 		}
 	}
 }

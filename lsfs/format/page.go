@@ -217,27 +217,33 @@ func ParseElders(page []byte, elders *[EldersPerPage]uint32) {
 	}
 }
 
+func (e *DirEntry) put(b []byte) {
+	binary.LittleEndian.PutUint64(b, uint64(e.Addr))
+	binary.LittleEndian.PutUint32(b[8:], e.Sum)
+	binary.LittleEndian.PutUint16(b[12:], e.Refs)
+	b[14], b[15] = byte(e.Kind), e.High
+}
+
+func parseDirEntry(b []byte) DirEntry {
+	return DirEntry{
+		Addr: Addr(binary.LittleEndian.Uint64(b)),
+		Sum:  binary.LittleEndian.Uint32(b[8:]),
+		Refs: binary.LittleEndian.Uint16(b[12:]),
+		Kind: PageKind(b[14]), High: b[15],
+	}
+}
+
 // PutDirPage encodes 256 entries into a page.
 func PutDirPage(page []byte, entries []DirEntry) {
 	clear(page[:PageSize])
 	for i := range entries {
-		b := page[i*dirEntrySize:]
-		binary.LittleEndian.PutUint64(b, uint64(entries[i].Addr))
-		binary.LittleEndian.PutUint32(b[8:], entries[i].Sum)
-		binary.LittleEndian.PutUint16(b[12:], entries[i].Refs)
-		b[14], b[15] = byte(entries[i].Kind), entries[i].High
+		entries[i].put(page[i*dirEntrySize:])
 	}
 }
 
 // ParseDirPage decodes a page into up to 256 entries.
 func ParseDirPage(page []byte, entries []DirEntry) {
 	for i := range entries {
-		b := page[i*dirEntrySize:]
-		entries[i] = DirEntry{
-			Addr: Addr(binary.LittleEndian.Uint64(b)),
-			Sum:  binary.LittleEndian.Uint32(b[8:]),
-			Refs: binary.LittleEndian.Uint16(b[12:]),
-			Kind: PageKind(b[14]), High: b[15],
-		}
+		entries[i] = parseDirEntry(page[i*dirEntrySize:])
 	}
 }

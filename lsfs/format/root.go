@@ -174,6 +174,7 @@ type Snapshot struct {
 //	since version 6: pages of elders u32 x {address u64, sum u32}
 //	since version 7: first page of patches u32; pages of patches u32 x {address u64, sum u32}
 //	since version 8: for each page of patches {address of its double u64}
+//	since version 9: amendments u32 x Amendment
 //
 // Its extents in the superblock carry its checksum.
 type Root struct {
@@ -197,6 +198,8 @@ type Root struct {
 	PatchesFrom uint32   // number of the first page of patches in their ring
 	Patches     []Extent // as Directory
 	Doubles     []Addr   // for each of Patches, the place of a second copy; 0: it has none
+
+	Amendments []Amendment
 }
 
 // RootVersion is the newest. All from OldestRootVersion on are read, and written where that is asked for.
@@ -207,8 +210,10 @@ type Root struct {
 //	6  pages of elders; a word of a leaf is no reference if the elder of the leaf has it in the same place
 //	7  pages of patches; the content of a page is its stored form with its patches applied
 //	8  doubles of the pages of patches
+//	9  amendments; a page of the directory may have outdated entries
 const (
-	RootVersion       = RootOfDoubles
+	RootVersion       = RootOfAmendments
+	RootOfAmendments  = 9
 	RootOfDoubles     = 8
 	RootOfPatches     = 7
 	RootOfFamilies    = 6
@@ -366,6 +371,11 @@ func appendDirectory(b []byte, r *Root) []byte {
 			b = binary.LittleEndian.AppendUint64(b, uint64(r.Doubles[i]))
 		}
 	}
+	if RootOfAmendments <= r.Version {
+		b = appendAmendments(b, r.Amendments)
+	} else if len(r.Amendments) > 0 {
+		Invariant("DURABLE", "a root of version %d cannot hold amendments", r.Version)
+	}
 	return b
 }
 
@@ -517,6 +527,9 @@ func ParseRoot(b []byte) (*Root, error) {
 			r.Doubles[i] = Addr(rd.u64())
 		}
 	}
+	if RootOfAmendments <= version {
+		r.Amendments = rd.amendments()
+	}
 	if rd.bad || len(rd.b) != 0 {
 		return nil, fmt.Errorf("root: %d bytes do not parse: %w", len(b), ErrInvalid)
 	}
@@ -529,6 +542,9 @@ func ParseRoot(b []byte) (*Root, error) {
 	}
 	if PatchPages <= r.PatchesFrom || PatchPages <= len(r.Patches) {
 		return nil, fmt.Errorf("root: %d pages of patches from %d on: %w", len(r.Patches), r.PatchesFrom, ErrInvalid)
+	}
+	if err := r.checkAmendments(); err != nil {
+		return nil, err
 	}
 	return r, nil
 }

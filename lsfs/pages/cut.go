@@ -17,6 +17,7 @@ import (
 //	End                               the directory learns of pages that were dropped or shared, of families
 //	                                  and of patches
 //	TakeDirectory, PlaceDirectory     until there are none left
+//	Describe, Amend                   the root gets the directory
 //
 // The next checkpoint uses the same Cut again. All but Begin belongs to the goroutine that writes checkpoints.
 type Cut struct {
@@ -26,6 +27,7 @@ type Cut struct {
 	moved    []parentsOf
 	elders   []elderOf
 	drops    []uint32
+	table    table        // the parts of the pager's table at End; the pager may add more
 	patches  stretch      // of the ring
 	added    stretch      // the end of patches that no checkpoint has written
 	end      uint32       // the id after the last one at the cut
@@ -170,7 +172,7 @@ func (c *Cut) setEntry(id uint32, e format.DirEntry) {
 		c.released = append(c.released, d.Addr.Segment())
 	}
 	*d = e
-	c.pg.entryChanged(id)
+	c.pg.Amendments.note(id)
 }
 
 // End brings the directory in line with the cut once all of its pages are written.
@@ -181,7 +183,7 @@ func (c *Cut) End() {
 	}
 	for _, m := range c.moved {
 		pg.entry(m.id).SetParents(m.parents)
-		pg.entryChanged(m.id)
+		pg.Amendments.note(m.id)
 	}
 	pg.families.store(c.elders)
 	c.released = pg.Patches.shorten(c.patches.from, c.released)
@@ -191,7 +193,9 @@ func (c *Cut) End() {
 	for len(pg.stood) < c.directoryPages() {
 		pg.stood = append(pg.stood, directoryPage{rewrite: true})
 	}
-	c.next = 0
+	pg.nStood.Store(int64(len(pg.stood)))
+	pg.Amendments.choose(pg.stood)
+	c.table, c.next = table{parts: pg.table.parts}, 0
 }
 
 func (c *Cut) directoryPages() int {
@@ -221,7 +225,12 @@ func (c *Cut) Describe(root *format.Root) {
 	}
 }
 
-// TakeDirectory copies the next pages of the directory that changed into buf, at most limit, and returns their
+// Amend gives a root the entries that the stored pages of the directory lack. It needs no lock.
+func (c *Cut) Amend(root *format.Root) {
+	root.Amendments = c.pg.Amendments.appendTo(root.Amendments[:0], &c.table)
+}
+
+// TakeDirectory copies the next pages of the directory that are due into buf, at most limit, and returns their
 // numbers: none when all are written.
 func (c *Cut) TakeDirectory(buf []byte, limit int) []uint32 {
 	c.taken = c.taken[:0]
@@ -257,5 +266,6 @@ func (c *Cut) PlaceDirectory(base format.Addr, sums []uint32) {
 		c.released = d.release(c.released)
 		d.at = format.Extent{Addr: base + format.Addr(i*format.PageSize), Len: format.PageSize, Sum: sums[i]}
 		d.rewrite, c.last = false, d.at.Addr
+		c.pg.Amendments.written(int(j))
 	}
 }

@@ -66,6 +66,12 @@ func (pg *Pager) Directory() (list []DirectoryPlace) {
 	return list
 }
 
+// DirectoryBytes is about the most that a checkpoint writes of pages of entries and of elders. It needs no lock.
+func (pg *Pager) DirectoryBytes() int64 {
+	n := pg.nStood.Load()
+	return (n + n*format.DirEntriesPerPage/format.EldersPerPage) * format.PageSize
+}
+
 // DirectoryPage returns the place of page j of the directory. Its address is 0 if there is no such page.
 func (pg *Pager) DirectoryPage(j int) format.Extent {
 	if d := pg.directoryPage(j); d != nil {
@@ -82,13 +88,6 @@ func (pg *Pager) RewriteDirectory(j int, a format.Addr) {
 		if format.FirstPatches <= j && j < format.FirstElders {
 			pg.Patches.dirty.Add(1)
 		}
-	}
-}
-
-// entryChanged makes the running checkpoint write the directory page that holds the entry of a page.
-func (pg *Pager) entryChanged(id uint32) {
-	if j := int(id / format.DirEntriesPerPage); j < len(pg.stood) {
-		pg.stood[j].rewrite = true
 	}
 }
 
@@ -110,6 +109,7 @@ func (pg *Pager) Load(root *format.Root) []DirectoryPlace {
 	pg.n = max(root.Pages, 1)
 	pg.grow(pg.n)
 	pg.stood = make([]directoryPage, len(root.Directory))
+	pg.nStood.Store(int64(len(pg.stood)))
 	var list []DirectoryPlace
 	for j, x := range root.Directory {
 		pg.stood[j].at = x
@@ -146,9 +146,10 @@ func (pg *Pager) ClearTable() {
 	}
 }
 
-// LoadPages registers the pages that the directory names. It calls take with the address of each page and of each
-// double; take returns false if no page can be there.
-func (pg *Pager) LoadPages(take func(format.Addr) bool) error {
+// LoadPages registers the pages that the directory and its amendments name. It calls take with the address of each page
+// and of each double; take returns false if no page can be there.
+func (pg *Pager) LoadPages(amendments []format.Amendment, take func(format.Addr) bool) error {
+	pg.Amendments.load(amendments, &pg.table)
 	for id := uint32(1); id < pg.n; id++ {
 		e := pg.entry(id)
 		if e.Addr == 0 {

@@ -6,8 +6,9 @@
 // checkpoint wrote the page, and how many places lead to it. Tree leads from an index to a place in a leaf. Needs
 // collects the pages that a change will use, so that they are read before the change is logged. Cut is the state that
 // a running checkpoint writes. Pages that were copied from each other may form a family (Siblings). Patches
-// holds the small changes of pages, which a checkpoint writes in place of the pages. The shelf keeps pages of words in
-// half a frame each. Such a page counts as missing, but comes back without a read.
+// holds the small changes of pages, which a checkpoint writes in place of the pages. Amendments does the same for the
+// directory. The shelf keeps pages of words in half a frame each. Such a page counts as missing, but comes back without
+// a read.
 //
 // # Lock
 //

@@ -21,7 +21,7 @@ func TestFramesStayBounded(t *testing.T) {
 			for id := uint32(1); id < pg.End(); id++ {
 				*pg.entry(id) = format.DirEntry{Addr: at, Sum: format.Checksum(content), Kind: format.WordPage, Refs: 1}
 			}
-			if err := pg.LoadPages(func(format.Addr) bool { return true }); err != nil {
+			if err := pg.LoadPages(nil, func(format.Addr) bool { return true }); err != nil {
 				t.Fatal(err)
 			}
 			for id := uint32(1); id < pg.End(); id++ {

@@ -59,9 +59,10 @@ type Pager struct {
 	moved []uint32        // clean pages whose parents changed since the last cut
 	stood []directoryPage // the pages of the directory, with their places
 
-	families families
-	Patches  Patches
-	shelf    shelf
+	families   families
+	Patches    Patches
+	Amendments Amendments
+	shelf      shelf
 
 	frames
 	saved map[uint32]uint32 // by page: the frame with its content for the running checkpoint
@@ -70,6 +71,7 @@ type Pager struct {
 	nDirty   atomic.Int64
 	nLeft    atomic.Int64 // see Cut.Left
 	nDead    atomic.Int64 // dropped since the last cut
+	nStood   atomic.Int64 // len(stood)
 	nUsed    atomic.Int64
 	nAlive   atomic.Int64
 	nEntries atomic.Int64  // of them, identity pages
@@ -105,12 +107,14 @@ func (pg *Pager) clear() {
 	pg.ids, pg.dirty, pg.moved, pg.stood = nil, nil, nil, nil
 	pg.families.clear()
 	pg.Patches.clear(pg)
+	pg.Amendments.clear()
 	pg.shelf.clear(pg)
 	pg.frames, pg.saved = frames{max: pg.max}, make(map[uint32]uint32)
 	pg.n, pg.round = 1, 1
 	for _, n := range []*atomic.Int64{&pg.nDirty, &pg.nDead, &pg.nUsed, &pg.nAlive, &pg.nEntries, &pg.nShared} {
 		n.Store(0)
 	}
+	pg.nStood.Store(0)
 	pg.crowd.Store(0)
 	pg.grow(1)
 }

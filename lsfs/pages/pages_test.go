@@ -87,11 +87,12 @@ func checkpoint(m *memory, c *Cut, change func()) {
 func load(m *memory, c *Cut) (*Pager, error) {
 	var root format.Root
 	c.Describe(&root)
+	c.Amend(&root)
 	pg := New(&sync.RWMutex{}, m, 0)
 	for _, d := range pg.Load(&root) {
 		pg.LoadDirectory(d.Number, m.pages[d.Addr], false)
 	}
-	return pg, pg.LoadPages(func(a format.Addr) bool { return m.pages[a] != nil })
+	return pg, pg.LoadPages(root.Amendments, func(a format.Addr) bool { return m.pages[a] != nil })
 }
 
 // read is the content of a tree of words.

@@ -132,6 +132,7 @@ func TestPatchModel(t *testing.T) {
 	}
 	patched := 0
 	for round := range 60 {
+		x.Amendments.Allow(1 + round%3)
 		for range x.rng.IntN(1 << x.rng.IntN(14)) {
 			change()
 		}

@@ -67,6 +67,7 @@ const (
 	LevelDoors    = state.LevelDoors
 	LevelFamilies = state.LevelFamilies
 	LevelDoubles  = state.LevelDoubles
+	LevelAmends   = state.LevelAmends
 	LevelFilling  = state.LevelFilling
 
 	RoleData    = state.RoleData

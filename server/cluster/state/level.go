@@ -31,10 +31,11 @@ import "fmt"
 //	14 logs of pools with records that clear chunks, and resyncs that use them (Y13)
 //	15 pools that store small changes of pages as patches (root version 7)
 //	16 pools that store their patches twice (root version 8)
+//	17 pools whose roots amend the page directory (root version 9)
 const (
 	// FeatureLevel is the highest level that this program knows. A node refuses to
 	// run in a cluster of a higher one.
-	FeatureLevel = 16
+	FeatureLevel = 17
 	// levelReplicas is the level of everything in encoding 3.
 	levelReplicas = 2
 	// levelResync is the level of everything in encoding 4.
@@ -75,6 +76,8 @@ const (
 	LevelHoles = 14
 	// LevelDoubles is the first level at which nodes write pools of root version 8.
 	LevelDoubles = 16
+	// LevelAmends is the first level at which nodes write pools of root version 9.
+	LevelAmends = 17
 )
 
 // levelAccounts is the level of SetAccount and RemoveAccount.
