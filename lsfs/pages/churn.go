@@ -1,7 +1,7 @@
 package pages
 
-// churn tells whether pages leave RAM soon after they have come. Then only pages on the shelf get patches. Few others
-// would get a second one, and many would be read again only to be folded.
+// churn tells whether pages leave RAM soon after they have come. Then only busy pages and those on the shelf get
+// patches. Few others would get a second one, and many would be read again only to be folded.
 type churn struct {
 	high           bool
 	changes, reads int // of lines and of pages, since high was set
@@ -16,3 +16,11 @@ func (c *churn) judge(pages, frames int) {
 		*c = churn{high: frames < pages && c.changes < c.reads*changesPerRead}
 	}
 }
+
+// busyWrites: a page is busy once so many checkpoints have written it while it kept its frame.
+const busyWrites = 2
+
+// countWrite counts a write of the page in a frame. Frame 0 is allowed.
+func (fs *frames) countWrite(f uint32) { fs.writes[f] = min(fs.writes[f]+1, busyWrites) }
+
+func (fs *frames) busy(f uint32) bool { return fs.writes[f] == busyWrites }

@@ -123,6 +123,7 @@ func (c *Cut) TakePages(buf []byte, limit int) []uint32 {
 	}
 	for i, id := range ids {
 		p := pg.page(id)
+		pg.countWrite(p.frame)
 		to := buf[i*format.PageSize:][:format.PageSize]
 		switch saved := pg.saved[id]; {
 		case saved != 0:

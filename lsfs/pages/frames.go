@@ -25,6 +25,7 @@ type frames struct {
 	slabs  [][]byte
 	pageIn []uint32 // by frame: the page in it; 0: free, patches, cells, or content saved for a cut
 	slots  []Slots  // by frame, for identity pages
+	writes []uint8  // by frame: checkpoints that wrote the page since it came, up to busyWrites
 	marks  []marks
 	spare  []uint32 // free frames
 	held   []uint32 // frames that were held in this round; belongs to the committing role
@@ -87,6 +88,7 @@ func (fs *frames) attach(slab []byte) (first uint32) {
 	fs.slabs = append(fs.slabs, slab)
 	fs.pageIn = append(fs.pageIn, make([]uint32, slabFrames)...)
 	fs.slots = append(fs.slots, make([]Slots, slabFrames)...)
+	fs.writes = append(fs.writes, make([]uint8, slabFrames)...)
 	fs.marks = append(fs.marks, make([]marks, slabFrames/64)...)
 	return first
 }
@@ -203,7 +205,7 @@ func (pg *Pager) unframe(id uint32) bool {
 }
 
 func (pg *Pager) place(id, f uint32, s Slots) {
-	pg.pageIn[f], pg.slots[f] = id, s
+	pg.pageIn[f], pg.slots[f], pg.writes[f] = id, s, 0
 	pg.use(f)
 	pg.page(id).frame = f
 	pg.nUsed.Add(1)

@@ -128,7 +128,7 @@ func (pg *Pager) putLine(id uint32, i int, content *format.Line) {
 func (ps *Patches) takes(id uint32) bool {
 	p := ps.pg.page(id)
 	return p.flags&(dirty|cut|staged) == 0 && p.frame != 0 && p.chain.Len() < format.ChainMax &&
-		ps.next() < ps.stop && (!ps.churn.high || ps.pg.shelf.has(id))
+		ps.next() < ps.stop && (!ps.churn.high || ps.pg.busy(p.frame) || ps.pg.shelf.has(id))
 }
 
 // admits counts a change of a page, and says whether its streak is short.

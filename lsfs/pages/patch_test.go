@@ -228,16 +228,38 @@ func TestPatchesOfUnreadablePage(t *testing.T) {
 	}
 }
 
-// TestNoPatchesInChurn: changes all over many more pages than frames get no patches; those in a part that fits do.
+// TestNoPatchesInChurn: changes all over many more pages than frames get no patches, except on the few busy pages.
+// Changes in a part that fits get patches.
 func TestNoPatchesInChurn(t *testing.T) {
 	x := newPatching(t, 3*slabFrames)
 	x.scatter(x.leaves)
-	before := x.Patches.Pages()
-	if x.scatter(x.leaves); x.Patches.Pages() > before || before > 100 {
-		t.Errorf("%d pages have patches, then %d", before, x.Patches.Pages())
+	const changes = 300
+	patched := 0
+	for range changes {
+		if leaf := x.set(x.rng.Uint64N(x.leaves<<EntryShift), true); !x.Info(leaf).Dirty {
+			if patched++; !x.busy(x.page(leaf).frame) || patched > changes/10 {
+				t.Fatalf("page %d gets patch number %d", leaf, patched)
+			}
+		}
 	}
 	if x.scatter(bandPages); x.scatter(bandPages) > 650 {
 		t.Error("pages that stay in RAM get no patches")
+	}
+}
+
+// TestBusyPagesGetPatches: in high churn a page is written twice, and then gets patches until it is evicted.
+func TestBusyPagesGetPatches(t *testing.T) {
+	x := newPatching(t, 3*slabFrames)
+	x.scatter(x.leaves)
+	leaf, _, _, _ := x.LeafAt(x.tree, EntryShift, 0)
+	for range 2 {
+		x.evict(leaf)
+		for written := range 4 {
+			if dirty := x.Info(x.set(0, true)).Dirty; dirty != (written < 2) {
+				t.Errorf("after %d checkpoints the changed page is dirty: %v", written, dirty)
+			}
+			x.checkpoint(func() {})
+		}
 	}
 }
 
