@@ -32,8 +32,8 @@ func (x amending) change(n uint64) (written int) {
 func (x amending) mustLoad() {
 	x.t.Helper()
 	loaded, err := load(x.disk.memory, x.cut)
-	defer loaded.Close()
 	x.must(err)
+	defer loaded.Close()
 	for j := range amendingPages {
 		if !slices.Equal(loaded.entries(j), x.entries(j)) {
 			x.t.Fatalf("page %d of the directory differs", j)
