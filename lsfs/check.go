@@ -441,6 +441,9 @@ func (k *checker) directory(ctx context.Context) error {
 }
 
 func (k *checker) segments() {
+	if err := k.st.segs.Verify(); err != nil {
+		k.r.add("%v", err)
+	}
 	for i, seg := range k.st.segs.All() {
 		if seg.Live() != k.live[i] {
 			k.r.counter("segment %d counts %d live bytes, holds %d", i, seg.Live(), k.live[i])

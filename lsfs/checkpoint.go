@@ -177,8 +177,7 @@ func (c *checkpointer) beginCut(pos format.Position, progress uint64) {
 		Checkpoint: c.number, Position: pos, Progress: progress,
 		NextBID: uint64(makeBID(uint64(s.nextBID), s.newest)), Stored: uint64(s.stored.Load()),
 		Identities: format.Tree{Top: s.identities.Top, Height: s.identities.Height},
-		Dormant:    dormant, Live: c.content.Live, Free: c.content.Free, Ages: c.content.Ages,
-		Amendments: c.content.Amendments,
+		Dormant:    dormant, Amendments: c.content.Amendments,
 	}
 	c.devices = c.supers.List()
 	c.halted, c.dangling = s.doubts.low.Load(), s.doubts.dangling

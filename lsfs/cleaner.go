@@ -1,12 +1,10 @@
 package lsfs
 
 import (
-	"math"
 	"sync"
 	"time"
 
 	"github.com/twinsan/twinsan/lsfs/disks"
-	"github.com/twinsan/twinsan/lsfs/format"
 )
 
 // cleaner frees space: it chooses segments, has the mover empty them, and asks for the checkpoints that carry them
@@ -29,40 +27,24 @@ type cleaner struct {
 	halt  chan struct{}
 	ended bool
 
-	// Guarded by turn.
-	choice  []victim // best first
-	choices time.Time
+	victims victims // guarded by turn
 
 	// Used by the cleaner's goroutine only.
-	stall   stall
-	ops     int64 // operations at the last tick
-	ahead   time.Time
-	dead    int32 // segments that only wait for checkpoints, at the last count
-	held    bool  // some of them waited for readers too
-	counted time.Time
-	took    time.Duration // duration of a scan of all segments
+	stall stall
+	ops   int64     // operations at the last tick
+	ahead time.Time // cleanAhead does nothing earlier
 }
 
-// cleanStore is what choosing segments needs of the store.
+// cleanStore is what the cleaner needs of the store.
 type cleanStore interface {
 	levels() levels
 	roomToClean(n uint32) bool
-	roomForBlocks(pages int64) bool
-	movedPages(live int64) int64
 	reclaimable() bool
 	Room() Room
-	checkpoints() (cuts, done uint64)
 	askCheckpoint()
 	checkpoint() error
-	clock() uint64
 	setFull(full bool) (news bool)
 	wake()
-}
-
-// victim is a segment that is worth cleaning.
-type victim struct {
-	segment uint32
-	score   float64
 }
 
 func (c *cleaner) stopNow() {
@@ -147,25 +129,6 @@ func (c *cleaner) tryUnread() {
 	})
 }
 
-// coming is the number of segments that checkpoints alone will free. If counting takes long, it returns the previous
-// count for a while.
-func (c *cleaner) coming() int32 {
-	start := time.Now()
-	if start.Sub(c.counted) < 10*c.took {
-		return c.dead
-	}
-	c.dead, c.held = 0, false
-	for _, seg := range c.segs.Scan() {
-		if seg.Returning() {
-			c.dead++
-			c.held = c.held || seg.Detained()
-		}
-	}
-	c.counted = time.Now()
-	c.took = c.counted.Sub(start)
-	return c.dead
-}
-
 // step does the most urgent work for free space: it cleans the best segment, or has a checkpoint taken that frees
 // cleaned ones. It says whether to go on.
 func (c *cleaner) step() bool {
@@ -179,7 +142,7 @@ func (c *cleaner) step() bool {
 	if l.free >= l.goal() {
 		return false
 	}
-	coming := c.coming()
+	coming := c.segs.Returning()
 	if coming >= max(l.span/2, 1) {
 		c.store.askCheckpoint() // clean on while it is written
 	}
@@ -187,7 +150,6 @@ func (c *cleaner) step() bool {
 		if n, ok := c.victim(l.free < l.reserve+l.span/4); ok && c.store.roomToClean(n) {
 			start := time.Now()
 			c.empty(n, toClean)
-			c.dead++ // an estimate until coming counts again
 			c.stall.cleaned++
 			if l.free > l.reserve+l.span {
 				c.rest(time.Since(start))
@@ -202,7 +164,6 @@ func (c *cleaner) step() bool {
 	if c.store.checkpoint() != nil {
 		return false
 	}
-	c.counted = time.Time{}
 	c.store.wake()
 	if l = c.store.levels(); c.stall.gained(l.spare) || !l.short() {
 		c.full(false)
@@ -212,7 +173,7 @@ func (c *cleaner) step() bool {
 		c.full(true)
 		return false
 	}
-	if c.held && c.stall.idle > tightRounds {
+	if c.stall.idle > tightRounds && c.segs.Detained() {
 		c.rest(cleanTick) // a slow read outlasts any number of empty checkpoints
 	}
 	return true
@@ -237,11 +198,9 @@ func (c *cleaner) cleanAhead() {
 		why = toKeepUp
 	}
 	c.ops = l.ops
-	// With millions of segments a scan takes a while, so it is done less often.
-	if time.Since(c.ahead) < 20*c.took {
+	if time.Now().Before(c.ahead) {
 		return
 	}
-	c.ahead = time.Now()
 	r := c.store.Room()
 	bound := r.Size / 100 * c.garbageMax
 	aim := bound - bound/8 // leaves room for the garbage that operations make meanwhile
@@ -250,7 +209,7 @@ func (c *cleaner) cleanAhead() {
 	if !over && (!idle || l.free >= ample) {
 		return
 	}
-	coming := c.coming()
+	coming := c.segs.Returning()
 	dead := r.Garbage - int64(coming)*int64(c.segs.Bytes)
 	if !over && l.free+coming >= ample || over && dead < aim {
 		return // checkpoints will free enough
@@ -263,17 +222,21 @@ func (c *cleaner) cleanAhead() {
 		part = cleanTick / 2
 	}
 	for start := time.Now(); time.Since(start) < part; {
+		began := time.Now()
 		n, ok := c.victim(false)
+		if !ok {
+			c.ahead = began.Add(20 * time.Since(began)) // a scan of millions of segments takes a while
+		}
 		if !ok || !c.may() || !c.store.roomToClean(n) {
 			return
 		}
 		c.empty(n, why)
-		c.dead++
+		coming++
 		if over && c.store.Room().Garbage < aim {
 			break
 		}
 	}
-	if over && c.dead >= max(l.span/4, 1) {
+	if over && coming >= max(l.span/4, 1) {
 		c.store.askCheckpoint() // clean segments count as garbage until two checkpoints are durable
 	}
 }
@@ -286,90 +249,9 @@ func (c *cleaner) full(full bool) {
 	}
 }
 
-const (
-	// victimsMax is how many victims one scan of all segments chooses.
-	victimsMax = 16
-	// victimsLast is how long a choice is valid: meanwhile other segments lose live blocks.
-	victimsLast = time.Second
-	// usedMax is the largest part of a segment that may be live for cleaning to pay; usedNeed is the same when space
-	// is short.
-	usedMax, usedNeed = 0.9, 0.98
-)
-
-// victim chooses a segment. With need, it is the one whose cleaning frees the most space after the cost of the moves.
-// Otherwise it is the one with the best ratio of freed space, weighted by its age, to moved bytes: old data is not
-// overwritten soon, so free space from it is worth more.
-//
-// The age counts by its fourth root. With its full weight, as log-structured file systems with one stream have it,
-// uniform overwriting at 90 % moves twice the bytes, and skewed overwriting no fewer: the streams already keep old
-// and young data apart. Counting the pages that moves change was tried and lost: the cleaner then moves more pages than
-// it spares.
+// victim chooses the next segment to clean: see victims.next.
 func (c *cleaner) victim(need bool) (n uint32, ok bool) {
 	c.turn.Lock()
 	defer c.turn.Unlock()
-	_, done := c.store.checkpoints()
-	if now := time.Now(); len(c.choice) == 0 || need || victimsLast < now.Sub(c.choices) {
-		c.choose(need, done)
-		c.choices = now
-	}
-	n = format.NoSegment
-	c.segs.Inspect(func() {
-		for len(c.choice) > 0 && !ok {
-			first := c.choice[0].segment
-			c.choice = c.choice[1:]
-			if ok = c.segs.At(first).Cleanable(done); ok {
-				n = first
-			}
-		}
-	})
-	return n, ok
-}
-
-// choose lists the best victims. While no block can be moved it lists only segments without blocks: cleaning those is
-// the way to make that room.
-func (c *cleaner) choose(need bool, done uint64) {
-	if cap(c.choice) != victimsMax {
-		c.choice = make([]victim, 0, victimsMax)
-	}
-	c.choice = c.choice[:0]
-	size, clock := float64(c.segs.Bytes), float64(c.store.clock())
-	blocks := c.store.roomForBlocks(0)
-	for n, seg := range c.segs.Scan() {
-		if !seg.Cleanable(done) || !blocks && seg.Live() > 0 {
-			continue
-		}
-		used := c.moveCost(seg) / size
-		if need && used > usedNeed || !need && used > usedMax {
-			continue
-		}
-		score := 1 - used - float64(pageBytes(c.store.movedPages(int64(seg.Live()))))/size
-		if !need {
-			age := max(clock-float64(seg.Written()), 0) + 1
-			score = (1 - used) / (1 + used) * math.Sqrt(math.Sqrt(age))
-		}
-		c.offer(victim{n, score})
-	}
-}
-
-// moveCost is the number of bytes that the live content of a segment takes at its new place. Each commit of pages has a
-// page for its header and one for parity, so moving a segment full of pages frees nothing.
-func (c *cleaner) moveCost(seg *disks.Segment) float64 {
-	together := float64(min(pagesPerCommit, c.segs.Bytes/format.PageSize-2))
-	return float64(seg.Live()) + float64(seg.Pages())*(together+2)/together
-}
-
-// offer adds v to the list if it is among the best victims. The best comes first.
-func (c *cleaner) offer(v victim) {
-	at := len(c.choice)
-	for at > 0 && c.choice[at-1].score < v.score {
-		at--
-	}
-	if at == victimsMax {
-		return
-	}
-	if len(c.choice) < victimsMax {
-		c.choice = append(c.choice, victim{})
-	}
-	copy(c.choice[at+1:], c.choice[at:])
-	c.choice[at] = v
+	return c.victims.next(need)
 }

@@ -65,7 +65,7 @@
 // calls no room. It changes a level, a doubt or a signal (shortage.go, doubts.go, chore.go), and the room that waits
 // for this looks again.
 //
-//	cleaner.go stall.go          choosing segments with garbage; deciding that the pool is full
+//	cleaner.go victims.go stall.go  when to clean, and which segments; deciding that the pool is full
 //	emptying.go mover.go         moving all live data out of a segment
 //	segmentread.go               reading a segment, around its bad sectors
 //	cold.go recompress.go        compressing cold blocks anew, eight at a time

@@ -45,7 +45,7 @@ func (c *mover) empty(n uint32, why purpose) {
 		c.unread = cmp.Or(c.unread, began.Add(unreadAgain)).Add(unreadShare * time.Since(began))
 	}
 	if err == nil && why == toPack && !c.worthPacking(n) {
-		c.segs.Change(func() { seg.Label(streamPacked) })
+		c.segs.Change(func() { c.segs.Label(n, streamPacked) })
 		c.segs.LetGo(at)
 		return
 	}

@@ -97,6 +97,7 @@ func (r *rooms) furnishCleaner(s *Store, c *Config) {
 		k.out[i].init(&s.room, &s.log, min(streamCold+uint8(i), streamCapacity))
 	}
 	k.store, k.doubts, k.shortage, k.garbageMax = inside, &s.doubts, &s.shortage, int64(c.GarbageMax)
+	k.victims = victims{store: inside, segs: s.segs}
 	k.halt = make(chan struct{})
 	cold := &r.coldness
 	cold.core, cold.segs, cold.mover, cold.after, cold.now = inside, s.segs, &k.mover, c.ColdAfter, c.Now

@@ -178,7 +178,7 @@ func (k *keeper) keep(w *walked) (kept int, err error) {
 				stream = streamCapacity
 			}
 		}
-		k.segs.At(n).Label(stream)
+		k.segs.Label(n, stream)
 		k.segs.Seal(n, written)
 	})
 	return kept, nil

@@ -150,9 +150,9 @@ func TestCleanerOpensOneSegment(t *testing.T) {
 			takeFree(l.Store, l.segs.Free()-1)
 		}
 		l.segs.Change(func() {
-			for _, seg := range l.segs.All() {
+			for n, seg := range l.segs.All() {
 				if seg.State() == disks.SegmentSealed {
-					seg.Label(streamCold)
+					l.segs.Label(n, streamCold)
 				}
 			}
 		})

@@ -96,7 +96,7 @@ func (s *Stats) WriteAmplification() float64 {
 }
 
 // Taken returns the number of blocks that volumes map, and the stored bytes of referenced blocks. The numbers are
-// those of Stats, but Taken only looks at each volume.
+// those of Stats.
 func (s *Store) Taken() (mappedBlocks uint64, uniqueBytes int64) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -112,7 +112,7 @@ func (s *Store) Taken() (mappedBlocks uint64, uniqueBytes int64) {
 // Checkpoints returns the number of checkpoints written since Open. It is free.
 func (s *Store) Checkpoints() int64 { return s.stats.checkpoint.written.Load() }
 
-// Stats returns the counters. It looks at each segment, and takes the store's lock only for short times.
+// Stats returns the counters. It looks at each volume, and takes the store's lock only for short times.
 func (s *Store) Stats() Stats {
 	c, packing := &s.stats, &s.rooms().cleaner.packing
 	st := Stats{
@@ -146,22 +146,17 @@ func (s *Store) Stats() Stats {
 	}
 	st.L1.Hits -= min(st.L1.Hits, uint64(c.read.tryHits.Load()))
 	st.L1.Misses -= min(st.L1.Misses, uint64(c.read.tryMisses.Load()))
-	var states [disks.SegmentStates]int
-	for _, seg := range s.segs.Scan() {
-		states[seg.State()]++
-		if seg.Returning() {
-			st.Returning += int64(s.segs.Bytes)
-		}
-	}
-	for state, n := range states {
-		if n > 0 {
-			st.Segments[disks.SegmentState(state).String()] = n
-		}
-	}
 	st.MappedBlocks, st.UniqueBytes = s.Taken()
 	st.SalvagedBlocks, _ = s.Salvaged()
 	s.mu.RLock()
 	defer s.mu.RUnlock()
+	census := s.segs.Census()
+	st.Returning = int64(census.Returning) * int64(s.segs.Bytes)
+	for state, n := range census.States {
+		if n > 0 {
+			st.Segments[disks.SegmentState(state).String()] = int(n)
+		}
+	}
 	for _, v := range s.volumes {
 		if v.deleting {
 			st.ReclaimBlocks += v.mapped + v.annex
@@ -175,8 +170,7 @@ func (s *Store) Stats() Stats {
 	return st
 }
 
-// SpaceRefused returns the number of operations refused for lack of space. It costs one atomic load, while Stats looks
-// at all segments.
+// SpaceRefused returns the number of operations refused for lack of space. It is free.
 func (s *Store) SpaceRefused() int64 { return s.stats.spaceRefused.Load() }
 
 // Unflushed is how many bytes of log are written and wait for their flush.

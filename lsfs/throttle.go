@@ -233,18 +233,7 @@ func (r *room) opening(stream uint8) int {
 
 // reclaimable says whether checkpoints alone can make room: they free a segment, or the room for spared pages.
 func (r *room) reclaimable() bool {
-	if r.state.doubts.low.Load() {
-		return false
-	}
-	if r.cut.Spared() > 0 {
-		return true
-	}
-	for _, seg := range r.state.segs.Scan() {
-		if seg.Returning() {
-			return true
-		}
-	}
-	return false
+	return !r.state.doubts.low.Load() && (r.cut.Spared() > 0 || r.state.segs.Returning() > 0)
 }
 
 // roomToShed is how many map leaves can be shed with the room that there is, but not above most.

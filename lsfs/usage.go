@@ -26,11 +26,7 @@ func (c core) usage() (u usage) {
 		charged: c.charged(), usable: c.usable.Load(), kept: c.keptLocked(),
 		zeros: c.stats.blocksZero.Load() * dedup.BlockSize}
 	u.metadata = t.Live() - u.data
-	for n, seg := range t.All() {
-		if seg.Returning() && t.Exists(n) {
-			u.returning += int64(t.Bytes)
-		}
-	}
+	u.returning = int64(t.Census().Returning) * int64(t.Bytes)
 	return u
 }
 

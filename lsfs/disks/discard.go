@@ -60,6 +60,6 @@ func (t *Segments) recall(n uint32) bool {
 		return false
 	}
 	t.unfree(n)
-	seg.state = SegmentQuarantine
+	t.setState(n, SegmentQuarantine)
 	return true
 }

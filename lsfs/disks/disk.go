@@ -58,11 +58,12 @@ type Disk struct {
 
 	damaged atomic.Int64 // see Segments.CountDamage
 
-	state format.MemberState
-	open  bool   // new segments may be taken from it
-	low   uint32 // no free segment below this one
-	begun int64  // live bytes on it when its drain began
-	stuck string // why its drain makes no progress
+	state  format.MemberState
+	census Census
+	open   bool   // new segments may be taken from it
+	low    uint32 // no free segment below this one
+	begun  int64  // live bytes on it when its drain began
+	stuck  string // why its drain makes no progress
 	// failed is the error of a superblock write, for a disk that holds no data. On any other disk this error stops the
 	// store.
 	failed error

@@ -54,23 +54,33 @@ func (t *Segments) TakeOf(class Class) uint32 {
 // Reserve makes a segment the next one of the log or of a stream.
 func (t *Segments) Reserve(n uint32) {
 	t.unfree(n)
-	t.all[n].state, t.all[n].owed = SegmentNext, notOwed
+	t.setState(n, SegmentNext)
+	t.all[n].owed = notOwed
 }
 
 // Open makes a reserved segment the open one of a stream.
 func (t *Segments) Open(n uint32, stream uint8) {
-	t.all[n].state, t.all[n].stream = SegmentOpen, stream
+	t.setState(n, SegmentOpen)
+	t.Label(n, stream)
+}
+
+// Label sets the stream to which the contents of a segment belong.
+func (t *Segments) Label(n uint32, stream uint8) {
+	t.all[n].stream = stream
+	t.ledger.mark(n)
 }
 
 // Seal ends the writing to a segment. written is the mean age of its contents.
 func (t *Segments) Seal(n uint32, written uint64) {
-	t.all[n].state, t.all[n].written = SegmentSealed, written
+	t.setState(n, SegmentSealed)
+	t.all[n].written = written
 }
 
 // Release makes a segment free.
 func (t *Segments) Release(n uint32) {
+	t.setState(n, SegmentFree)
 	seg := &t.all[n]
-	seg.state, seg.bad, seg.unread = SegmentFree, false, false
+	seg.bad, seg.unread = false, false
 	seg.heat.Store(0)
 	d := t.DiskOf(n)
 	if !d.open {
@@ -100,32 +110,25 @@ func (t *Segments) unfree(n uint32) {
 	t.freeOf[d.Class].Add(-1)
 }
 
-// Cut puts sealed segments without live bytes into quarantine, at the cut of checkpoint number. It enters all segments
-// into the root of that checkpoint. With halted, no segment counts as free that was in use.
+// Cut puts sealed segments without live bytes into quarantine, at the cut of checkpoint number. It gives the root of
+// that checkpoint its lists of all segments, which are valid until the next cut. With halted, no segment counts as free
+// that was in use.
 func (t *Segments) Cut(number uint64, halted bool, r *format.Root) {
-	r.Live, r.Ages = sized(r.Live, len(t.all)), sized(r.Ages, len(t.all))
-	r.Free = sized(r.Free, (len(t.all)+7)/8)
-	clear(r.Free)
-	for i := range t.all {
-		seg := &t.all[i]
-		r.Live[i] = seg.live
-		if seg.state == SegmentSealed && seg.Used() == 0 {
-			seg.state, seg.cut = SegmentQuarantine, number
-		}
-		// Mark the segments that are free once this checkpoint is durable: no start loads it earlier.
-		if seg.state == SegmentFree || seg.state == SegmentQuarantine && seg.cut < number && !halted {
-			r.Free[i/8] |= 1 << (i % 8)
-		}
-		r.Ages[i] = format.SegmentAge{Written: uint32(min(seg.written>>8, 1<<32-1)), Stream: seg.stream}
+	for n := range t.ledger.marked(0, len(t.all)) {
+		seg := &t.all[n]
+		t.quarantine(n, number)
+		// A segment counts as free if it is so once this checkpoint is durable: no start loads it earlier.
+		t.ledger.enter(n, seg, seg.state == SegmentQuarantine && seg.cut < number && !halted)
 	}
+	r.Live, r.Ages, r.Free = t.ledger.live, t.ledger.ages, t.ledger.free
 }
 
-// sized returns a list of n elements, in the memory of list if that has room.
-func sized[T any](list []T, n int) []T {
-	if n <= cap(list) {
-		return list[:n]
+// quarantine begins the quarantine of a segment at a cut, if it is sealed and has no live bytes.
+func (t *Segments) quarantine(n uint32, cut uint64) {
+	if seg := &t.all[n]; seg.state == SegmentSealed && seg.Used() == 0 {
+		t.setState(n, SegmentQuarantine)
+		seg.cut = cut
 	}
-	return make([]T, n)
 }
 
 // EndQuarantine frees segments that entered quarantine at a cut before the one that is durable now, and returns their
@@ -138,15 +141,15 @@ func (t *Segments) EndQuarantine(number uint64, halted func() bool) (given int) 
 	for first, more := 0, true; more; first += held {
 		t.mu.Lock()
 		end, halt := min(first+held, len(t.all)), halted()
-		for n := first; n < end && !halt; n++ {
+		for n := range t.ledger.marked(first, end) {
 			seg := &t.all[n]
-			if !seg.endsQuarantine(number) {
+			if halt || !seg.endsQuarantine(number) {
 				continue
 			}
 			if seg.Used() != 0 {
 				format.Invariant("LIVE", "segment %d in quarantine has %d live bytes", n, seg.Used())
 			}
-			t.Release(uint32(n))
+			t.Release(n)
 			seg.owed, t.owing = owedLater, true
 			given++
 		}
@@ -154,6 +157,18 @@ func (t *Segments) EndQuarantine(number uint64, halted func() bool) (given int) 
 		t.mu.Unlock()
 	}
 	return given
+}
+
+// Detained says whether readers keep some segment in quarantine. It takes the lock itself.
+func (t *Segments) Detained() bool {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	for n := range t.ledger.marked(0, len(t.all)) {
+		if seg := &t.all[n]; seg.state == SegmentQuarantine && seg.readers.Load() != 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // endsQuarantine reports whether a segment can be freed when checkpoint number is durable.

@@ -71,14 +71,15 @@ func (t *Segments) Load(root *format.Root) error {
 func (t *Segments) Claim(n uint32, stream uint8) {
 	if t.all[n].state == SegmentFree {
 		t.unfree(n)
-		t.all[n].state, t.all[n].stream = SegmentSealed, stream
+		t.setState(n, SegmentSealed)
+		t.Label(n, stream)
 	}
 }
 
 // Visit marks a segment that the log went through.
 func (t *Segments) Visit(n uint32) {
 	t.unfree(n)
-	t.all[n].state = SegmentSealed
+	t.setState(n, SegmentSealed)
 	if t.visited == nil {
 		t.visited = make([]bool, len(t.all))
 	}
@@ -90,14 +91,15 @@ func (t *Segments) Visit(n uint32) {
 // segments.
 func (t *Segments) Resume(next uint32, seq, checkpoint uint64, dated bool) {
 	t.Reserve(next)
-	for i := range t.all {
-		seg, visited := &t.all[i], t.visited != nil && t.visited[i]
+	for n, seg := range t.All() {
+		visited := t.visited != nil && t.visited[n]
 		if !dated || visited {
 			seg.written = seq
 		}
-		if seg.state == SegmentSealed && seg.Used() == 0 && !visited {
-			seg.state, seg.cut = SegmentQuarantine, checkpoint
+		if !visited {
+			t.quarantine(n, checkpoint)
 		}
+		t.ledger.enter(n, seg, false) // now, while no operation waits
 	}
 	t.visited = nil
 }
@@ -123,7 +125,7 @@ func (t *Segments) LeaveLost(d *Disk) (live int64, err error) {
 		}
 		seg.bad = true
 	}
-	d.begun = t.liveOn(d)
+	d.begun = d.census.Used
 	return d.begun, nil
 }
 
@@ -131,15 +133,7 @@ func (t *Segments) LeaveLost(d *Disk) (live int64, err error) {
 func (t *Segments) BeginDrains() {
 	for _, d := range t.Disks() {
 		if leaves(d.state) {
-			d.begun = t.liveOn(d)
+			d.begun = d.census.Used
 		}
 	}
-}
-
-// liveOn is the number of live bytes on a disk.
-func (t *Segments) liveOn(d *Disk) (n int64) {
-	for i := d.First; i < d.End(); i++ {
-		n += int64(t.all[i].live) + int64(t.all[i].pages)
-	}
-	return n
 }

@@ -148,13 +148,7 @@ func (m *Membership) Disks() []Info {
 			ID: d.ID, Path: d.Path(), Class: d.Class, Direct: d.Direct(), DiskBytes: d.Size(),
 			SizeBytes: int64(d.Count) * int64(m.segs.Bytes), DrainBytes: d.begun, Stuck: d.stuck, Usage: u,
 			State: states[d.state], Damaged: d.damaged.Load(),
-		}
-		for n := d.First; n < d.End(); n++ {
-			seg := &m.segs.all[n]
-			x.LiveBytes += int64(seg.live) + int64(seg.pages)
-			if seg.state == SegmentFree {
-				x.FreeBytes += int64(m.segs.Bytes)
-			}
+			LiveBytes: d.census.Used, FreeBytes: int64(d.census.States[SegmentFree]) * int64(m.segs.Bytes),
 		}
 		switch {
 		case failed && u.WriteErrors+u.FlushErrors > 0 || d.failed != nil:
@@ -344,7 +338,7 @@ func (m *Membership) fitsWithout(d *Disk, more int64) error {
 // store's lock.
 func (m *Membership) empty(d *Disk, state format.MemberState) {
 	d.state, d.open, d.stuck = state, false, ""
-	d.begun = m.segs.liveOn(d)
+	d.begun = d.census.Used
 }
 
 // Drain begins to move a disk's data to the other disks, in the background; Disks shows the progress. It returns the

@@ -1,6 +1,10 @@
 package disks
 
-import "sync/atomic"
+import (
+	"sync/atomic"
+
+	"github.com/twinsan/twinsan/lsfs/format"
+)
 
 // SegmentState is the state of a segment in its life:
 //
@@ -61,6 +65,11 @@ func (seg *Segment) Written() uint64 { return seg.written }
 // Stream is the stream that wrote the segment.
 func (seg *Segment) Stream() uint8 { return seg.stream }
 
+// age is Written and Stream, as a root has them.
+func (seg *Segment) age() format.SegmentAge {
+	return format.SegmentAge{Written: uint32(min(seg.written>>8, 1<<32-1)), Stream: seg.stream}
+}
+
 // Heat counts the reads from the disk. Old reads count less than new ones.
 func (seg *Segment) Heat() uint32 { return seg.heat.Load() }
 
@@ -74,9 +83,6 @@ func (seg *Segment) Unread() bool { return seg.unread }
 func (seg *Segment) Returning() bool {
 	return seg.state == SegmentQuarantine || seg.state == SegmentSealed && seg.Used() == 0
 }
-
-// Detained reports whether readers keep the segment in quarantine.
-func (seg *Segment) Detained() bool { return seg.state == SegmentQuarantine && seg.readers.Load() != 0 }
 
 // Cleaned says whether the segment was cleaned, and a checkpoint later than done stores its pages elsewhere.
 func (seg *Segment) Cleaned(done uint64) bool { return done < seg.leaves }
@@ -99,6 +105,3 @@ func (seg *Segment) Retry() {
 		seg.bad, seg.unread = false, false
 	}
 }
-
-// Label changes the stream to which the contents belong.
-func (seg *Segment) Label(stream uint8) { seg.stream = stream }

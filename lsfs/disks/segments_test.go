@@ -50,13 +50,16 @@ func TestLifeOfASegment(t *testing.T) {
 		t.Error("free although the checkpoint before names it")
 	}
 	is(SegmentQuarantine, 1)
+	if s.Detained() {
+		t.Error("detained without a reader")
+	}
 	s.Hold(at)
 	s.Cut(3, false, &root)
 	if root.Free[n/8]&(1<<(n%8)) == 0 {
 		t.Error("a start from this checkpoint would not find the segment free")
 	}
-	if end(3) != 0 {
-		t.Error("free although somebody reads it")
+	if end(3) != 0 || !s.Detained() {
+		t.Error("not detained although somebody reads it")
 	}
 	s.LetGo(at)
 	if halted = true; end(3) != 0 {
@@ -113,6 +116,7 @@ func TestLoad(t *testing.T) {
 	s.AddLive(format.MakeAddr(1, 1), 50)
 	var root format.Root
 	s.Cut(1, false, &root)
+	s.ledger = ledger{} // the root keeps the lists
 	for range 2 { // the second time after a reset, as when a start falls back to another checkpoint
 		s.Reset()
 		if err := s.Load(&root); err != nil {

@@ -31,6 +31,7 @@ type Segments struct {
 	all    []Segment
 	free   []uint64 // bitmap of free ones on disks that are in use
 	turn   [classes]int
+	ledger ledger
 
 	visited []bool // while opening: the log went through these segments
 
@@ -150,30 +151,29 @@ func (t *Segments) part(d *Disk) {
 	t.layout.Store(l)
 }
 
-// recount brings the sums and the bitmap of free segments in line with the states of disks and segments.
+// recount brings the sums, the ledger and the bitmap of free segments in line with the states of disks and segments.
 func (t *Segments) recount() {
 	var present, active, free, idle int32
 	var freeOf, countOf [classes]int32
 	clear(t.free)
+	t.ledger.markAll(len(t.all))
 	for _, d := range t.Disks() {
-		d.low = d.First
+		d.low, d.census = d.First, t.takeCensus(d)
 		if d.Lost() {
 			continue
 		}
 		present += int32(d.Count)
-		if d.open {
-			active += int32(d.Count)
-			countOf[d.Class] += int32(d.Count)
+		n := d.census.States[SegmentFree]
+		if !d.open {
+			idle += n
+			continue
 		}
-		for n := d.First; n < d.End(); n++ {
-			switch {
-			case t.all[n].state != SegmentFree:
-			case d.open:
-				t.free[n/64] |= 1 << (n % 64)
-				free++
-				freeOf[d.Class]++
-			default:
-				idle++
+		active, free = active+int32(d.Count), free+n
+		countOf[d.Class] += int32(d.Count)
+		freeOf[d.Class] += n
+		for i := d.First; i < d.End() && n > 0; i++ {
+			if t.all[i].state == SegmentFree {
+				t.free[i/64] |= 1 << (i % 64)
 			}
 		}
 	}
@@ -314,16 +314,6 @@ func (t *Segments) Idle() int32 { return t.idle.Load() }
 // Live is the number of bytes in use: of blocks and of pages.
 func (t *Segments) Live() int64 { return t.live.Load() }
 
-// LiveOf counts the bytes of blocks on one disk.
-func (t *Segments) LiveOf(d *Disk) (live int64) {
-	t.Inspect(func() {
-		for n := d.First; n < d.End(); n++ {
-			live += int64(t.all[n].live)
-		}
-	})
-	return live
-}
-
 // Data is the number of bytes of blocks that are in use.
 func (t *Segments) Data() int64 { return t.data.Load() }
 
@@ -350,7 +340,7 @@ func (t *Segments) AddLive(a format.Addr, n int32) {
 	if n < 0 && seg.live < uint32(-n) {
 		format.Invariant("LIVE", "segment %d has %d live bytes, %d go", a.Segment(), seg.live, -n)
 	}
-	seg.live += uint32(n)
+	t.set(a.Segment(), seg.state, seg.live+uint32(n), seg.pages)
 	t.live.Add(int64(n))
 	t.data.Add(int64(n))
 }
@@ -368,7 +358,7 @@ func (t *Segments) AddPages(seg uint32, n int32) {
 	if n < 0 && s.pages < uint32(-n) {
 		format.Invariant("LIVE", "segment %d has %d page bytes, %d go", seg, s.pages, -n)
 	}
-	s.pages += uint32(n)
+	t.set(seg, s.state, s.live, s.pages+uint32(n))
 	t.live.Add(int64(n))
 }
 
@@ -379,7 +369,7 @@ func (t *Segments) Correct(seg, have, want uint32) bool {
 	if int64(s.live)+delta < 0 {
 		return false
 	}
-	s.live = uint32(int64(s.live) + delta)
+	t.set(seg, s.state, uint32(int64(s.live)+delta), s.pages)
 	t.live.Add(delta)
 	t.data.Add(delta)
 	return true

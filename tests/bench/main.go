@@ -22,6 +22,7 @@
 //	go run ./tests/bench -rows absence-many   the same for many volumes
 //	go run ./tests/bench -rows absence-deep   the same for hosts with long queues
 //	go run ./tests/bench -rows aged         pools after long use, with little RAM for metadata and enough
+//	go run ./tests/bench -rows capacity     the same writes on disks of 64 GiB and of 64 TiB
 //	go run ./tests/bench -rows parts        what disk and loopback take by themselves
 //	go run ./tests/bench -rows trace        commits, sleeps and system calls of writes (root, perf)
 //	go run ./tests/bench -bare              writes beside a target that only mirrors
@@ -145,7 +146,8 @@ func (b *bench) run(ctx context.Context) (err error) {
 	m.Device = b.device
 	defer func() { err = errors.Join(err, b.tearDown()) }()
 	// Some tables have clusters of their own, or none.
-	if !slices.Contains([]string{linkRows, partRows, sizeRows, largeAbsenceRows, snapAbsenceRows, agedRows}, b.rows) {
+	apart := []string{linkRows, partRows, sizeRows, largeAbsenceRows, snapAbsenceRows, agedRows, capacityRows}
+	if !slices.Contains(apart, b.rows) {
 		if err := b.setUp(ctx, m); err != nil {
 			return err
 		}
@@ -204,6 +206,7 @@ func (b *bench) tables() []table {
 		{b.rows == deepAbsenceRows, b.deepAbsenceTable},
 		{b.rows == sizeRows, b.sizeTable},
 		{b.rows == agedRows, b.agedTable},
+		{b.rows == capacityRows, b.capacityTable},
 	}
 }
 

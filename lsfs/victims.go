@@ -1,0 +1,130 @@
+package lsfs
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/twinsan/twinsan/lsfs/disks"
+	"github.com/twinsan/twinsan/lsfs/format"
+)
+
+// victims chooses the segments that the cleaner empties. The mover's turn guards it.
+type victims struct {
+	store victimStore
+	segs  *disks.Segments
+
+	// The result of the last scan of all segments.
+	list   []victim // best first
+	chosen time.Time
+	urgent int // so many more of the list may be taken with need
+}
+
+// victimStore is what choosing segments needs of the store.
+type victimStore interface {
+	roomForBlocks(pages int64) bool
+	movedPages(live int64) int64
+	checkpoints() (cuts, done uint64)
+	clock() uint64
+}
+
+// victim is a segment that is worth cleaning.
+type victim struct {
+	segment uint32
+	score   float64
+}
+
+const (
+	// A scan chooses victimsMax victims, which are valid for victimsLast: meanwhile other segments lose live blocks.
+	// With need only the first is taken. All three limits count for each scanSegments of the pool, so that a victim
+	// costs no more in a larger pool.
+	victimsMax   = 16
+	victimsLast  = time.Second
+	scanSegments = 1 << 16
+	// usedMax is the largest part of a segment that may be live for cleaning to pay; usedNeed is the same when space
+	// is short.
+	usedMax, usedNeed = 0.9, 0.98
+)
+
+// next chooses a segment. With need, it is the one whose cleaning frees the most space after the cost of the moves.
+// Otherwise it is the one with the best ratio of freed space, weighted by its age, to moved bytes: old data is not
+// overwritten soon, so free space from it is worth more.
+//
+// The age counts by its fourth root. With its full weight, as log-structured file systems with one stream have it,
+// uniform overwriting at 90 % moves twice the bytes, and skewed overwriting no fewer: the streams already keep old
+// and young data apart. Counting the pages that moves change was tried and lost: the cleaner then moves more pages than
+// it spares.
+func (v *victims) next(need bool) (n uint32, ok bool) {
+	_, done := v.store.checkpoints()
+	scale, blocks := max(1, int(v.segs.Count()/scanSegments)), v.store.roomForBlocks(0)
+	if time.Since(v.chosen) <= time.Duration(scale)*victimsLast && (!need || v.urgent > 0 && blocks) {
+		if n, ok = v.take(done); ok {
+			return n, true
+		}
+	}
+	v.scan(scale*victimsMax, need, blocks, done)
+	v.chosen, v.urgent = time.Now(), 0
+	if need && blocks {
+		v.urgent = scale
+	}
+	return v.take(done)
+}
+
+// take takes the best segment from the list that can still be cleaned.
+func (v *victims) take(done uint64) (n uint32, ok bool) {
+	n = format.NoSegment
+	v.segs.Inspect(func() {
+		for ; len(v.list) > 0 && !ok; v.list, v.urgent = v.list[1:], v.urgent-1 {
+			if ok = v.segs.At(v.list[0].segment).Cleanable(done); ok {
+				n = v.list[0].segment
+			}
+		}
+	})
+	return n, ok
+}
+
+// scan lists the best victims, at most limit. While no blocks can be moved it lists only segments without any: cleaning
+// those is the way to make that room.
+func (v *victims) scan(limit int, need, blocks bool, done uint64) {
+	size, clock := float64(v.segs.Bytes), float64(v.store.clock())
+	list, least := make([]victim, 0, 2*limit), math.Inf(-1)
+	for n, seg := range v.segs.Scan() {
+		if !seg.Cleanable(done) || !blocks && seg.Live() > 0 {
+			continue
+		}
+		var score float64
+		switch used := v.moveCost(seg) / size; {
+		case need && used <= usedNeed:
+			score = 1 - used - float64(pageBytes(v.store.movedPages(int64(seg.Live()))))/size
+		case !need && used <= usedMax:
+			age := max(clock-float64(seg.Written()), 0) + 1
+			score = (1 - used) / (1 + used) * math.Sqrt(math.Sqrt(age))
+		default:
+			continue
+		}
+		if score <= least {
+			continue
+		}
+		if list = append(list, victim{n, score}); len(list) == cap(list) {
+			list = bestVictims(list, limit)
+			least = list[limit-1].score
+		}
+	}
+	v.list = bestVictims(list, limit)
+}
+
+// moveCost is the number of bytes that the live content of a segment takes at its new place. Each commit of pages has a
+// page for its header and one for parity, so moving a segment full of pages frees nothing.
+func (v *victims) moveCost(seg *disks.Segment) float64 {
+	together := float64(min(pagesPerCommit, v.segs.Bytes/format.PageSize-2))
+	return float64(seg.Live()) + float64(seg.Pages())*(together+2)/together
+}
+
+// bestVictims sorts a list, the best first, and cuts it to at most limit.
+func bestVictims(list []victim, limit int) []victim {
+	slices.SortFunc(list, func(a, b victim) int {
+		return cmp.Or(cmp.Compare(b.score, a.score), cmp.Compare(a.segment, b.segment))
+	})
+	return list[:min(limit, len(list))]
+}
