@@ -177,7 +177,7 @@ func (c *checkpointer) beginCut(pos format.Position, progress uint64) {
 		Checkpoint: c.number, Position: pos, Progress: progress,
 		NextBID: uint64(makeBID(uint64(s.nextBID), s.newest)), Stored: uint64(s.stored.Load()),
 		Identities: format.Tree{Top: s.identities.Top, Height: s.identities.Height},
-		Dormant:    dormant, Amendments: c.content.Amendments,
+		Dormant:    dormant, Directory: c.content.Directory, Amendments: c.content.Amendments,
 	}
 	c.devices = c.supers.List()
 	c.halted, c.dangling = s.doubts.low.Load(), s.doubts.dangling
@@ -260,8 +260,11 @@ func (c *checkpointer) writeCheckpoint() error {
 	s.mu.RLock()
 	c.pages.Describe(&c.content)
 	s.mu.RUnlock()
-	c.pages.Amend(&c.content)
+	c.pages.DescribeEntries(&c.content)
 	c.content.Version = c.version.Load() // last: the version rises before any family, patch or amendment
+	if n := c.content.ListBytes(); cap(c.root) < n+n/16 {
+		c.root = make([]byte, 0, n+n/4) // growing by append would copy it five times over
+	}
 	c.root = format.AppendRoot(c.root[:0], &c.content)
 	c.rootBytes.Store(int64(len(c.root)))
 	extents, err := c.writeRoot()

@@ -313,16 +313,21 @@ func (c core) rewriteDirectory(j int, at format.Addr) {
 // idsHeld is the number of pages that are looked at under one hold of the lock.
 const idsHeld = 8192
 
+// admitWriters releases the read lock for a moment, once in idsHeld steps of a loop over all pages.
+func (s *state) admitWriters(id uint32) {
+	if id%idsHeld == 0 {
+		s.mu.RUnlock()
+		s.mu.RLock()
+	}
+}
+
 // metadataAt calls f with all places that the newest checkpoint names. It releases the read lock from time to time.
 func (c core) metadataAt(f func(at format.Addr)) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	for id := uint32(1); id < c.pg.End(); id++ {
 		f(c.pg.Entry(id).Addr)
-		if id%idsHeld == 0 {
-			c.mu.RUnlock()
-			c.mu.RLock()
-		}
+		c.admitWriters(id)
 	}
 	for _, x := range c.pg.Directory() {
 		f(x.Addr)

@@ -165,7 +165,7 @@ func (x *explainer) window(ctx context.Context, low uint64) error {
 	}
 	n := x.slots.slots()
 	x.owners, x.lens, x.met = zeroed(x.owners, n), zeroed(x.lens, n), zeroed(x.met, n/64)
-	clear(x.walk.owners)
+	x.walk.begin()
 	if err := x.lengths(ctx); err != nil {
 		return err
 	}
@@ -188,8 +188,17 @@ func (x *explainer) window(ctx context.Context, low uint64) error {
 	return nil
 }
 
-// zeroed returns n zero values, in the memory of list if they fit.
-func zeroed[T any](list []T, n uint64) []T { return append(list[:0], make([]T, n)...) }
+// zeroed returns n zero values, in the memory of list if they fit. The runtime cannot interrupt a clear or an append,
+// so a long one would stop all goroutines when a garbage collection begins.
+func zeroed[T any](list []T, n uint64) []T {
+	if uint64(cap(list)) < n {
+		return make([]T, n)
+	}
+	for part := range slices.Chunk(list[:n], 64<<10) {
+		clear(part)
+	}
+	return list[:n]
+}
 
 // lengths reads how many stored bytes each identity of the window has.
 func (x *explainer) lengths(ctx context.Context) error {

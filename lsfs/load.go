@@ -179,7 +179,7 @@ func (s *loader) loadRoot(checkpoint uint64, extents []format.Extent) (*format.R
 		t.Reserve(0)
 		return &format.Root{Position: format.Position{Segment: format.NoSegment, Next: 0}, NextBID: 1}, nil
 	}
-	var raw []byte
+	raw := make([]byte, 0, len(extents)*int(min(extents[0].Len, t.Bytes))) // the first part is the longest
 	buf := device.AlignedBuffer(int(t.Bytes))
 	defer device.FreeAligned(buf)
 	for _, x := range extents {

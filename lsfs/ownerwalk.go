@@ -43,29 +43,36 @@ func (o owners) group() int { return int(o >> ownerShift) }
 type ownerWalk struct {
 	s      *Store
 	leaf   walkedPage
-	inUse  int64    // pages, when the walk began
-	owners []owners // by page
+	inUse  int64              // pages, when the walk began
+	owners pages.List[owners] // by page
 	path   [pages.HeightMax]uint32
 }
 
-// ownerWalk begins a walk. The caller closes it.
+// ownerWalk makes a walk. The caller closes it.
 func (c core) ownerWalk() *ownerWalk {
-	c.mu.RLock()
-	defer c.mu.RUnlock()
-	return &ownerWalk{s: c.Store, leaf: walkedPage{buf: device.AlignedBuffer(format.PageSize)}, inUse: c.pg.Pages(),
-		owners: make([]owners, c.pg.End())}
+	return &ownerWalk{s: c.Store, leaf: walkedPage{buf: device.AlignedBuffer(format.PageSize)}, inUse: c.pg.Pages()}
 }
 
 func (w *ownerWalk) close() { device.FreeAligned(w.leaf.buf) }
 
-// pages calls f with the owners of each page that is still in use.
+// begin forgets all owners. It finds the memory for them now, without the lock.
+func (w *ownerWalk) begin() {
+	w.s.mu.RLock()
+	end := w.s.pg.End()
+	w.s.mu.RUnlock()
+	w.owners = pages.List[owners]{}
+	w.owners.Grow(end)
+}
+
+// pages calls f with the owners of each page that is still in use. It releases the read lock from time to time.
 func (w *ownerWalk) pages(f func(o owners)) {
 	w.s.mu.RLock()
 	defer w.s.mu.RUnlock()
-	for id, o := range w.owners {
-		if o != 0 && w.s.pg.Alive(uint32(id)) {
+	for id := range uint32(w.owners.Len()) {
+		if o := *w.owners.At(id); o != 0 && w.s.pg.Alive(id) {
 			f(o)
 		}
+		w.s.admitWriters(id)
 	}
 }
 
@@ -165,15 +172,11 @@ func (w *ownerWalk) step(of func() pages.Tree, mine owners, whole bool, i uint64
 	return i, 0, w.leaf.unlockAndRead(s)
 }
 
-// ownersPart is the number of pages by which the list of owners grows.
-const ownersPart = 4096
-
 // enter notes that mine leads to a page, and returns whether this is new.
 func (w *ownerWalk) enter(id uint32, mine owners) bool {
-	for uint32(len(w.owners)) <= id {
-		w.owners = append(w.owners, make([]owners, ownersPart)...)
-	}
-	was := w.owners[id]
-	w.owners[id] = was.join(mine)
-	return w.owners[id] != was
+	w.owners.Grow(id + 1)
+	o := w.owners.At(id)
+	was := *o
+	*o = was.join(mine)
+	return *o != was
 }

@@ -117,7 +117,7 @@ func TestLoad(t *testing.T) {
 	var root format.Root
 	s.Cut(1, false, &root)
 	s.ledger = ledger{} // the root keeps the lists
-	for range 2 { // the second time after a reset, as when a start falls back to another checkpoint
+	for range 2 {       // the second time after a reset, as when a start falls back to another checkpoint
 		s.Reset()
 		if err := s.Load(&root); err != nil {
 			t.Fatal(err)

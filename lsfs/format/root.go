@@ -223,6 +223,12 @@ const (
 
 var rootMagic = [8]byte{'T', 'W', 'I', 'N', 'R', 'O', 'O', 'T'}
 
+// ListBytes is about the encoded size of those lists of a root that grow with the pool.
+func (r *Root) ListBytes() int {
+	return 9*len(r.Live) + len(r.Free) + 12*(len(r.Directory)+len(r.Elders)+len(r.Patches)) + 8*len(r.Doubles) +
+		AmendmentSize*len(r.Amendments)
+}
+
 // AppendRoot encodes a root. Its version is OldestRootVersion or newer.
 func AppendRoot(b []byte, r *Root) []byte {
 	le := binary.LittleEndian

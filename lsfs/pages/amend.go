@@ -15,9 +15,10 @@ import (
 //
 // It belongs to the goroutine that writes checkpoints.
 type Amendments struct {
-	from  atomic.Int64 // see Allow; 0: not allowed
-	pages []amended    // by page of the directory
-	count int          // stale entries of all pages
+	from    atomic.Int64 // see Allow; 0: not allowed
+	pages   []amended    // by page of the directory
+	count   int          // stale entries of all pages
+	changed int64        // pages, by the running checkpoint
 }
 
 // amended tells how the entries on a page of the directory differ from its stored form.
@@ -42,7 +43,12 @@ func (as *Amendments) Allowed() bool { return as.from.Load() > 0 }
 func (as *Amendments) Len() int { return as.count }
 
 // note records that the running checkpoint has changed the entry of a page.
-func (as *Amendments) note(id uint32) { as.markStale(id).changed = true }
+func (as *Amendments) note(id uint32) {
+	if a := as.markStale(id); !a.changed {
+		a.changed = true
+		as.changed++
+	}
+}
 
 func (as *Amendments) markStale(id uint32) *amended {
 	for len(as.pages) <= int(id/format.DirEntriesPerPage) {
@@ -73,17 +79,12 @@ func (as *Amendments) choose(directory []directoryPage) {
 		}
 		a.changed = false
 	}
+	as.changed = 0
 }
 
 // pays says whether the running checkpoint should make new amendments.
 func (as *Amendments) pays() bool {
-	changed := int64(0)
-	for j := range as.pages {
-		if as.pages[j].changed {
-			changed++
-		}
-	}
-	return as.Allowed() && as.from.Load() <= changed && as.count <= amendmentsMax
+	return as.Allowed() && as.from.Load() <= as.changed && as.count <= amendmentsMax
 }
 
 // written ends the amendments of page j of the directory.
@@ -117,6 +118,6 @@ func (as *Amendments) load(list []format.Amendment, t *table) {
 
 // clear forgets all amendments, and allows no new ones.
 func (as *Amendments) clear() {
-	as.pages, as.count = nil, 0
+	as.pages, as.count, as.changed = nil, 0, 0
 	as.from.Store(0)
 }

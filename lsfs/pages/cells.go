@@ -32,7 +32,7 @@ func (cs *cells) at(i int) *cell {
 func (cs *cells) add(c *cell) {
 	i := cs.count()
 	if i%cellsPerFrame == 0 {
-		cs.row = append(cs.row, cs.frames.takeSpare())
+		cs.row = append(cs.row, cs.frames.spare.pop())
 	}
 	*cs.at(i), cs.places[c.id] = *c, uint32(i)
 }

@@ -21,6 +21,6 @@ func (c *churn) judge(pages, frames int) {
 const busyWrites = 2
 
 // countWrite counts a write of the page in a frame. Frame 0 is allowed.
-func (fs *frames) countWrite(f uint32) { fs.writes[f] = min(fs.writes[f]+1, busyWrites) }
+func (fs *frames) countWrite(f uint32) { *fs.writes.At(f) = min(*fs.writes.At(f)+1, busyWrites) }
 
-func (fs *frames) busy(f uint32) bool { return fs.writes[f] == busyWrites }
+func (fs *frames) busy(f uint32) bool { return *fs.writes.At(f) == busyWrites }

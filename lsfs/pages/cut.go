@@ -17,7 +17,7 @@ import (
 //	End                               the directory learns of pages that were dropped or shared, of families
 //	                                  and of patches
 //	TakeDirectory, PlaceDirectory     until there are none left
-//	Describe, Amend                   the root gets the directory
+//	Describe, DescribeEntries         the root gets the directory
 //
 // The next checkpoint uses the same Cut again. All but Begin belongs to the goroutine that writes checkpoints.
 type Cut struct {
@@ -84,7 +84,7 @@ func (c *Cut) Begin() {
 		if p.flags&dead != 0 {
 			p.flags = 0
 			c.drops = append(c.drops, id)
-			pg.ids = append(pg.ids, id)
+			pg.ids.push(id)
 			continue
 		}
 		p.flags = p.flags&^dirty | cut
@@ -216,18 +216,19 @@ func (c *Cut) directoryNumber(i int) int {
 	return c.pg.Patches.number(i - c.elderPages())
 }
 
-// Describe puts the directory of the cut into a root, once its pages are written.
+// Describe puts the pages of elders and of patches into a root, once the directory is written.
 func (c *Cut) Describe(root *format.Root) {
 	root.Pages, root.Elders = c.end, c.pg.families.places(c.elderPages())
 	c.pg.Patches.describe(root, c.patches.pages())
-	root.Directory = make([]format.Extent, c.directoryPages())
-	for j := range root.Directory {
-		root.Directory[j] = c.pg.stood[j].at
-	}
 }
 
-// Amend gives a root the entries that the stored pages of the directory lack. It needs no lock.
-func (c *Cut) Amend(root *format.Root) {
+// DescribeEntries adds the pages of entries, and the entries that these lack. It needs no lock: only the checkpoint
+// changes them.
+func (c *Cut) DescribeEntries(root *format.Root) {
+	root.Directory = slices.Grow(root.Directory[:0], c.directoryPages())
+	for j := range c.directoryPages() {
+		root.Directory = append(root.Directory, c.pg.stood[j].at)
+	}
 	root.Amendments = c.pg.Amendments.appendTo(root.Amendments[:0], &c.table)
 }
 

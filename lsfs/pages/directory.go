@@ -153,7 +153,7 @@ func (pg *Pager) LoadPages(amendments []format.Amendment, take func(format.Addr)
 	for id := uint32(1); id < pg.n; id++ {
 		e := pg.entry(id)
 		if e.Addr == 0 {
-			pg.ids = append(pg.ids, id)
+			pg.ids.push(id)
 			continue
 		}
 		if e.Kind != format.WordPage && e.Kind != format.EntryPage || e.Parents() == 0 || !take(e.Addr) {

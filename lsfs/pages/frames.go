@@ -23,12 +23,12 @@ type marks struct {
 // frames is the memory for the content of pages. It grows by slabs up to its bound.
 type frames struct {
 	slabs  [][]byte
-	pageIn []uint32 // by frame: the page in it; 0: free, patches, cells, or content saved for a cut
-	slots  []Slots  // by frame, for identity pages
-	writes []uint8  // by frame: checkpoints that wrote the page since it came, up to busyWrites
+	pageIn List[uint32] // by frame: the page in it; 0: free, patches, cells, or content saved for a cut
+	slots  List[Slots]  // by frame, for identity pages
+	writes List[uint8]  // by frame: checkpoints that wrote the page since it came, up to busyWrites
 	marks  []marks
-	spare  []uint32 // free frames
-	held   []uint32 // frames that were held in this round; belongs to the committing role
+	spare  List[uint32] // free frames
+	held   []uint32     // frames that were held in this round; belongs to the committing role
 	max    int
 	supply *supply // during a start; else nil
 	hand   uint32  // of the clock that looks for pages to evict
@@ -86,9 +86,9 @@ func (fs *frames) addSlab() { fs.spareRest(fs.attach(fs.supply.take())) }
 func (fs *frames) attach(slab []byte) (first uint32) {
 	first = uint32(len(fs.slabs)) * slabFrames
 	fs.slabs = append(fs.slabs, slab)
-	fs.pageIn = append(fs.pageIn, make([]uint32, slabFrames)...)
-	fs.slots = append(fs.slots, make([]Slots, slabFrames)...)
-	fs.writes = append(fs.writes, make([]uint8, slabFrames)...)
+	fs.pageIn.Grow(first + slabFrames)
+	fs.slots.Grow(first + slabFrames)
+	fs.writes.Grow(first + slabFrames)
 	fs.marks = append(fs.marks, make([]marks, slabFrames/64)...)
 	return first
 }
@@ -96,8 +96,8 @@ func (fs *frames) attach(slab []byte) (first uint32) {
 // spareRest makes the frames of a new slab spare that have no page.
 func (fs *frames) spareRest(first uint32) {
 	for f := first + slabFrames - 1; f >= max(first, 1); f-- { // frame 0 is none
-		if fs.pageIn[f] == 0 {
-			fs.spare = append(fs.spare, f)
+		if *fs.pageIn.At(f) == 0 {
+			fs.spare.push(f)
 		}
 	}
 }
@@ -105,26 +105,20 @@ func (fs *frames) spareRest(first uint32) {
 func (fs *frames) release(f uint32) {
 	m, bit := fs.marksOf(f)
 	m.held &^= bit
-	fs.pageIn[f] = 0
-	fs.spare = append(fs.spare, f)
-}
-
-func (fs *frames) takeSpare() uint32 {
-	f := fs.spare[len(fs.spare)-1]
-	fs.spare = fs.spare[:len(fs.spare)-1]
-	return f
+	*fs.pageIn.At(f) = 0
+	fs.spare.push(f)
 }
 
 // alloc finds a frame.
 func (pg *Pager) alloc() uint32 {
 	pg.makeSpare()
-	return pg.takeSpare()
+	return pg.spare.pop()
 }
 
 // makeSpare provides a spare frame: a new one, one of the shelf, or that of a clean page. If it finds no page that it
 // may evict, it goes beyond the bound rather than fail. Admission before each batch keeps that rare (BOUNDED).
 func (pg *Pager) makeSpare() {
-	for len(pg.spare) == 0 {
+	for pg.spare.Len() == 0 {
 		if pg.mayGrow() || !pg.shelf.shrink() && !pg.displace() {
 			pg.addSlab()
 		}
@@ -162,9 +156,9 @@ func (pg *Pager) sweep() (id uint32) {
 			continue
 		}
 		if !pg.unuse(pg.hand) {
-			return pg.pageIn[pg.hand]
+			return *pg.pageIn.At(pg.hand)
 		}
-		id = cmp.Or(id, pg.pageIn[pg.hand])
+		id = cmp.Or(id, *pg.pageIn.At(pg.hand))
 	}
 	return id
 }
@@ -175,7 +169,7 @@ func (pg *Pager) sample() (id uint32) {
 	total := uint32(len(pg.slabs)) * slabFrames
 	for range searchSteps {
 		if pg.hand = (pg.hand + total/searchSteps + 1) % total; pg.evictable(pg.hand) {
-			return pg.pageIn[pg.hand]
+			return *pg.pageIn.At(pg.hand)
 		}
 	}
 	return 0
@@ -183,7 +177,8 @@ func (pg *Pager) sample() (id uint32) {
 
 func (pg *Pager) evictable(f uint32) bool {
 	m, bit := pg.marksOf(f)
-	return pg.pageIn[f] != 0 && m.held&bit == 0 && pg.page(pg.pageIn[f]).flags&(dirty|cut|staged) == 0
+	id := *pg.pageIn.At(f)
+	return id != 0 && m.held&bit == 0 && pg.page(id).flags&(dirty|cut|staged) == 0
 }
 
 // Evict is Shelve, but the shelf keeps nothing of the page. Tests use it to force a read.
@@ -205,7 +200,7 @@ func (pg *Pager) unframe(id uint32) bool {
 }
 
 func (pg *Pager) place(id, f uint32, s Slots) {
-	pg.pageIn[f], pg.slots[f], pg.writes[f] = id, s, 0
+	*pg.pageIn.At(f), *pg.slots.At(f), *pg.writes.At(f) = id, s, 0
 	pg.use(f)
 	pg.page(id).frame = f
 	pg.nUsed.Add(1)

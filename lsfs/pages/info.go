@@ -21,7 +21,7 @@ func (pg *Pager) Info(id uint32) Info {
 	info := Info{Kind: p.kind, Parents: p.parents, Count: p.count, Alive: p.flags&alive != 0, Dirty: p.flags&dirty != 0,
 		Written: p.flags&(dirty|recount) == 0, Siblings: pg.Siblings(id)}
 	if p.frame != 0 {
-		info.Slots = pg.slots[p.frame]
+		info.Slots = *pg.slots.At(p.frame)
 	}
 	return info
 }
@@ -40,7 +40,7 @@ func (pg *Pager) Count(id uint32) uint16 { return pg.page(id).count }
 func (pg *Pager) Counted(id uint32) bool { return pg.page(id).flags&counted != 0 }
 
 // Slots returns the summary of a resident identity page.
-func (pg *Pager) Slots(leaf uint32) Slots { return pg.slots[pg.page(leaf).frame] }
+func (pg *Pager) Slots(leaf uint32) Slots { return *pg.slots.At(pg.page(leaf).frame) }
 
 // Kind says what a page holds.
 func (pg *Pager) Kind(id uint32) format.PageKind { return pg.page(id).kind }
@@ -70,7 +70,7 @@ func (pg *Pager) MarkUnreadable(id uint32) { pg.page(id).flags |= unreadable }
 func (pg *Pager) End() uint32 { return pg.n }
 
 // Used returns how many ids have a page, including pages that were dropped since the last cut.
-func (pg *Pager) Used() int64 { return int64(pg.n) - 1 - int64(len(pg.ids)) }
+func (pg *Pager) Used() int64 { return int64(pg.n) - 1 - int64(pg.ids.Len()) }
 
 // Pages counts the pages. This and the other numbers down to Reads need no lock.
 func (pg *Pager) Pages() int64 { return pg.nAlive.Load() }

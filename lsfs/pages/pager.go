@@ -54,7 +54,7 @@ type Pager struct {
 
 	table
 	n     uint32          // ids in use or free: [1, n)
-	ids   []uint32        // free ids
+	ids   List[uint32]    // free ids
 	dirty []uint32        // pages dirty or dead since the last cut
 	moved []uint32        // clean pages whose parents changed since the last cut
 	stood []directoryPage // the pages of the directory, with their places
@@ -104,7 +104,7 @@ func New(mu *sync.RWMutex, disks Disks, bytes int64) *Pager {
 }
 
 func (pg *Pager) clear() {
-	pg.ids, pg.dirty, pg.moved, pg.stood = nil, nil, nil, nil
+	pg.ids, pg.dirty, pg.moved, pg.stood = List[uint32]{}, nil, nil, nil
 	pg.families.clear()
 	pg.Patches.clear(pg)
 	pg.Amendments.clear()
@@ -170,9 +170,8 @@ func (pg *Pager) Held() int { return len(pg.held) }
 // Create makes an empty dirty page with one parent.
 func (pg *Pager) Create(kind format.PageKind) uint32 {
 	var id uint32
-	if n := len(pg.ids); n > 0 {
-		id = pg.ids[n-1]
-		pg.ids = pg.ids[:n-1]
+	if pg.ids.Len() > 0 {
+		id = pg.ids.pop()
 	} else {
 		id = pg.n
 		pg.n++
@@ -257,7 +256,7 @@ func (pg *Pager) Drop(id uint32) {
 	if p.frame != 0 {
 		if p.flags&cut != 0 {
 			pg.saved[id] = p.frame // the checkpoint still writes it
-			pg.pageIn[p.frame] = 0
+			*pg.pageIn.At(p.frame) = 0
 		} else {
 			pg.release(p.frame)
 		}

@@ -87,7 +87,7 @@ func checkpoint(m *memory, c *Cut, change func()) {
 func load(m *memory, c *Cut) (*Pager, error) {
 	var root format.Root
 	c.Describe(&root)
-	c.Amend(&root)
+	c.DescribeEntries(&root)
 	pg := New(&sync.RWMutex{}, m, 0)
 	for _, d := range pg.Load(&root) {
 		pg.LoadDirectory(d.Number, m.pages[d.Addr], false)

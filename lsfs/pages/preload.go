@@ -54,12 +54,14 @@ func (pg *Pager) Preload(readers int, goOn func() bool) {
 }
 
 // notResident lists the pages that are not in RAM. It releases the lock after each part of the page table.
-func (pg *Pager) notResident() (list []standing) {
+// The list never grows under the lock, so pages that are evicted meanwhile may displace others from it.
+func (pg *Pager) notResident() []standing {
+	list := make([]standing, 0, max(pg.Pages()-pg.ResidentPages(), 0))
 	for id, end := uint32(1), uint32(2); id < end; {
 		pg.mu.RLock()
 		end = pg.n
 		for stop := min(end, id+perPart); id < stop; id++ {
-			if pg.Missing(id) && !pg.Unreadable(id) {
+			if pg.Missing(id) && !pg.Unreadable(id) && len(list) < cap(list) {
 				list = append(list, standing{id, *pg.entry(id)})
 			}
 		}
@@ -127,12 +129,12 @@ func (p *preloader) adopt() bool {
 	if !pg.mayGrow() {
 		defer device.FreeAligned(p.slab)
 		for i, page := range p.pages {
-			if len(pg.spare) > 0 && pg.stands(page.standing) {
+			if pg.spare.Len() > 0 && pg.stands(page.standing) {
 				pg.Install(page.id, p.slab[(i+1)*format.PageSize:][:format.PageSize])
 				pg.nReads.Add(1)
 			}
 		}
-		return len(pg.spare) > 0
+		return pg.spare.Len() > 0
 	}
 	first := pg.attach(p.slab)
 	for i, page := range p.pages {

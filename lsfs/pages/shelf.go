@@ -145,7 +145,7 @@ func (pg *Pager) Unshelve(id uint32) bool {
 	if c == nil {
 		return false // makeSpare has removed this cell
 	}
-	f := pg.takeSpare()
+	f := pg.spare.pop()
 	pg.page(id).flags &^= unreadable
 	pg.place(id, f, Slots{})
 	c.used = s.evictions

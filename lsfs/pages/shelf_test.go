@@ -198,7 +198,7 @@ func TestShelfModel(t *testing.T) {
 		mustEqual(t, "loaded", read(t, loaded, tree), want)
 		loaded.Close()
 		mustEqual(t, "changed", read(t, x.Pager, x.words), x.model)
-		if n := int(x.ResidentPages()) + len(x.spare) + len(x.shelf.row) + len(x.Patches.pages); n !=
+		if n := int(x.ResidentPages()) + x.spare.Len() + len(x.shelf.row) + len(x.Patches.pages); n !=
 			int(x.FrameBytes()/format.PageSize)-1 {
 			t.Fatalf("%d frames are accounted for", n)
 		}

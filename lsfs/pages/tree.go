@@ -220,7 +220,7 @@ func (pg *Pager) SetEntry(t *Tree, leaf uint32, slot uint64, entry *format.Line)
 	if p.frame == 0 {
 		format.Invariant("REFS", "page %d is changed but not resident", leaf)
 	}
-	s := &pg.slots[p.frame]
+	s := pg.slots.At(p.frame)
 	if s.set(i, entry[:]); s.Live == 0 {
 		pg.Prune(t, EntryShift, slot)
 		return
@@ -235,7 +235,7 @@ func (pg *Pager) SetGenerations(leaf uint32, generation uint16) {
 	for i := range format.EntriesPerPage {
 		format.PutEntryGeneration(format.EntryAt(data, i), generation)
 	}
-	s := &pg.slots[pg.page(leaf).frame]
+	s := pg.slots.At(pg.page(leaf).frame)
 	s.Newest = max(s.Newest, generation)
 }
 

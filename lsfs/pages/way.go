@@ -56,7 +56,7 @@ func (n *Needs) Walk(ways []Way, shift uint) {
 				w.Leaf, w.page = data, 0
 				prefetch.Line(&data[w.Index&(1<<shift-1)*(format.PageSize>>shift)])
 				if shift == EntryShift {
-					prefetch.Line(&pg.slots[w.frame])
+					prefetch.Line(pg.slots.At(w.frame))
 				}
 				continue
 			}
