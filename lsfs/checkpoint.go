@@ -327,7 +327,7 @@ func (c *checkpointer) writePages() error {
 	s := c.s
 	c.pages.Sort()
 	staged := c.buf[format.PageSize:]
-	ops := c.stats.ops.Load()
+	y := yielding{ops: c.stats.ops.Load()}
 	for {
 		began, limit := time.Now(), c.fitPages()
 		for more := true; more && len(c.sums) < limit; {
@@ -354,7 +354,7 @@ func (c *checkpointer) writePages() error {
 		c.stats.checkpoint.pages.Add(int64(n))
 		c.stats.checkpoint.identities.Add(identities)
 		if c.leisurely() {
-			ops = c.room.yield(time.Since(began), ops, nil)
+			c.room.yield(&y, time.Since(began), nil)
 		}
 	}
 }

@@ -48,6 +48,7 @@ func (k *checker) identities(ctx context.Context) error {
 func (k *checker) references(ctx context.Context, w *slotWindow) ([]uint32, error) {
 	refs := make([]uint32, w.slots())
 	clear(k.seen)
+	slots := w.cursor()
 	return refs, k.maps(ctx, false, func(_ uint64, leaf uint32, page []byte) {
 		k.withoutElder(leaf, page)
 		for i := range format.WordsPerPage {
@@ -55,7 +56,7 @@ func (k *checker) references(ctx context.Context, w *slotWindow) ([]uint32, erro
 			if slot == 0 || !w.spans(slot) {
 				continue
 			}
-			switch n, ok := w.number(slot); {
+			switch n, ok := slots.number(slot); {
 			case slot == uint64(unknownBlock):
 				k.r.add("page %d maps a block of which nothing is known any more", leaf)
 			case slot >= uint64(k.st.end):

@@ -54,6 +54,7 @@
 //	fault.go foresee.go ways.go  reading many pages before they are needed; asking for their memory
 //	forecast.go fill.go          whether a replay reads all pages; filling frames and index after a start
 //	throttle.go admit.go reserve.go budget.go  free space, and operations that wait for it; RAM for metadata
+//	yield.go                     pauses of background work
 //	tenant.go lost.go            what package disks asks when the list of devices changes; devices that were given up
 //	volumes.go snapshot.go read.go repair.go extents.go pin.go devices.go  what callers see
 //

@@ -63,7 +63,7 @@ type mergeRun struct {
 	portion int    // most words in one task
 	stop    <-chan struct{}
 
-	ops    int64
+	pauses yielding
 	pages  int               // of identities, looked at so far
 	list   []catalogue.Block // gathered, not looked up yet
 	known  []uint64          // for each: the identity that the catalogue has, 0: none
@@ -88,7 +88,7 @@ type mergeStore interface {
 	mergeBlocks(v vol.ID, words []format.Merge) (merged, error)
 	recallBlock(fp *dedup.Fingerprint, b BID)
 	levels() levels
-	yield(worked time.Duration, ops int64, stop <-chan struct{}) int64
+	yield(y *yielding, worked time.Duration, stop <-chan struct{})
 	health
 }
 
@@ -123,7 +123,7 @@ func (f *mergeRun) run(ctx context.Context) error {
 }
 
 // rest leaves operations as much time as the work took.
-func (f *mergeRun) rest(worked time.Duration) { f.ops = f.core.yield(worked, f.ops, f.stop) }
+func (f *mergeRun) rest(worked time.Duration) { f.core.yield(&f.pauses, worked, f.stop) }
 
 // digest identifies the live entries of an identity page; 0: there are none. It leaves out entries without
 // references, which wait for a later pass, and lost blocks until they are repaired.

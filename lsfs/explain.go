@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"time"
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/format"
@@ -81,6 +82,7 @@ type explainStore interface {
 	standing(v *Volume) standing
 	ownerWalk() *ownerWalk
 	usage() usage
+	yield(y *yielding, worked time.Duration, stop <-chan struct{})
 }
 
 func explain(ctx context.Context, c explainStore, exact bool, window uint64,
@@ -202,10 +204,12 @@ func zeroed[T any](list []T, n uint64) []T {
 
 // lengths reads how many stored bytes each identity of the window has.
 func (x *explainer) lengths(ctx context.Context) error {
+	var y yielding
 	for i, first := range x.slots.firsts {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
+		began := time.Now()
 		_, _, err := x.core.entriesAt(first, func(page []byte, _ uint64) {
 			for k := 0; page != nil && k < format.EntriesPerPage; k++ {
 				if e := format.EntryAt(page, k); format.EntryAddr(e) != 0 {
@@ -216,6 +220,7 @@ func (x *explainer) lengths(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		x.core.yield(&y, time.Since(began), ctx.Done())
 		x.step(1)
 	}
 	return ctx.Err()
@@ -247,6 +252,7 @@ func (x *explainer) holder(ctx context.Context, v *Volume) error {
 	if whole {
 		clear(x.met)
 	}
+	slots := x.slots.cursor()
 	// count counts the words of a leaf.
 	count := func(leaf []byte, mine owners, whole bool) {
 		x.step(1)
@@ -255,7 +261,7 @@ func (x *explainer) holder(ctx context.Context, v *Volume) error {
 			if w == 0 {
 				continue
 			}
-			at, ok := x.slots.number(w.slot())
+			at, ok := slots.number(w.slot())
 			if !ok {
 				continue
 			}

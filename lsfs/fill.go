@@ -10,15 +10,18 @@ import (
 // preloadFrom is the number of pages from which on a start reads them ahead. Operations read fewer in a moment.
 const preloadFrom = 4096
 
+// gentleDepth is the number of long reads at a time beside operations, whose own reads and writes queue behind these.
+const gentleDepth = 4
+
 // preloadPages reads all pages after a start, if they fit the frames. Random operations would read them one by one, for
 // minutes and at several times the cost. It leaves operations half of the time.
 func (s *Store) preloadPages() {
 	if n := s.pg.Pages(); n < preloadFrom || int64(s.pg.Frames()) < n {
 		return
 	}
-	began, ops := time.Now(), s.stats.ops.Load()
-	s.pg.Preload(1, func() bool {
-		ops = s.yield(time.Since(began), ops, s.stop)
+	began, y := time.Now(), yielding{}
+	s.pg.Preload(1, gentleDepth, func() bool {
+		s.yield(&y, time.Since(began), s.stop)
 		began = time.Now()
 		return !s.stopping()
 	})
@@ -45,7 +48,7 @@ func (s *Store) fillIndex() {
 	s.mu.RLock()
 	end := uint64(s.nextBID)
 	s.mu.RUnlock()
-	ops := s.stats.ops.Load()
+	var y yielding
 	for inserted < slots-slots/8 && end > 0 && !s.stopping() {
 		began := time.Now()
 		high, err := s.identitiesBelow(end)
@@ -60,7 +63,7 @@ func (s *Store) fillIndex() {
 		}
 		s.damages.suspects.drop(s.index)
 		end = low
-		ops = s.yield(time.Since(began), ops, s.stop)
+		s.yield(&y, time.Since(began), s.stop)
 	}
 }
 

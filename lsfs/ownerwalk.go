@@ -2,6 +2,7 @@ package lsfs
 
 import (
 	"context"
+	"time"
 
 	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/format"
@@ -45,6 +46,7 @@ type ownerWalk struct {
 	leaf   walkedPage
 	inUse  int64              // pages, when the walk began
 	owners pages.List[owners] // by page
+	pauses yielding
 	path   [pages.HeightMax]uint32
 }
 
@@ -110,6 +112,7 @@ func (w *ownerWalk) leaves(ctx context.Context, of func() pages.Tree, mine owner
 		if err := ctx.Err(); err != nil {
 			return err
 		}
+		began := time.Now()
 		next, missing, err := w.step(of, mine, whole, i, f)
 		if err == nil && missing != 0 {
 			err = w.s.pg.Fault(missing, false)
@@ -117,6 +120,7 @@ func (w *ownerWalk) leaves(ctx context.Context, of func() pages.Tree, mine owner
 		if err != nil {
 			return err
 		}
+		w.s.yield(&w.pauses, time.Since(began), ctx.Done())
 		i = next
 	}
 	return nil

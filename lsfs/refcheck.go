@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/lsfs/format"
@@ -41,6 +42,7 @@ type refStore interface {
 	watchRefs(r *refPass)
 	correctCounts(wrong []wrongCount) (corrected, error)
 	checkpoint() error
+	yield(y *yielding, worked time.Duration, stop <-chan struct{})
 	health
 }
 
@@ -144,7 +146,7 @@ func (k *refCheck) window(ctx context.Context, w *slotWindow, live bool) (wrong 
 		for i := range format.WordsPerPage {
 			if b := BID(format.Word(leaf, i)); b == unknownBlock {
 				k.lost.note(Place{v, vol.BlockNo(first) + vol.BlockNo(i), 1})
-			} else if n, ok := w.number(b.slot()); ok && b != 0 {
+			} else if n, ok := r.slots.number(b.slot()); ok && b != 0 {
 				r.counts.add(n)
 			}
 		}
@@ -171,10 +173,12 @@ func (k *refCheck) compare(ctx context.Context, r *refPass) (wrong []wrongCount,
 	if r.live != nil {
 		i = 0
 	}
+	var y yielding
 	for i != lastSlot && (i < end || r.live != nil) && len(wrong) < wrongMax {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
+		began := time.Now()
 		next, lost, err := k.core.entriesAt(i, func(page []byte, next uint64) {
 			wrong = append(wrong, k.comparePage(r, i, page)...)
 			if r.summed = BID(next); next == lastSlot && r.live != nil {
@@ -190,6 +194,7 @@ func (k *refCheck) compare(ctx context.Context, r *refPass) (wrong []wrongCount,
 				wrong = append(wrong, wrongCount{bid: BID(i), page: lost})
 			}
 		}
+		k.core.yield(&y, time.Since(began), ctx.Done())
 		i = next
 	}
 	return wrong, nil

@@ -20,6 +20,7 @@ type countedStore struct {
 	page, leaf  [format.PageSize]byte
 	corrections [][]wrongCount
 	checkpoints int
+	yields      int
 }
 
 func (c *countedStore) entriesAt(i uint64, f func([]byte, uint64)) (uint64, uint32, error) {
@@ -47,6 +48,8 @@ func (c *countedStore) eachCountedLeaf(_ context.Context, _ readThrottle, skip f
 }
 
 func (c *countedStore) watchRefs(*refPass) {}
+
+func (c *countedStore) yield(*yielding, time.Duration, <-chan struct{}) { c.yields++ }
 
 func (c *countedStore) correctCounts(wrong []wrongCount) (done corrected, err error) {
 	c.corrections = append(c.corrections, slices.Clone(wrong))
@@ -94,6 +97,9 @@ func TestRefCheckAlone(t *testing.T) {
 	}
 	if d.low.Load() || c.checkpoints != 1 || pass.state.Current.Counters != 2 {
 		t.Errorf("in doubt: %v, %d checkpoints, %d counters", d.low.Load(), c.checkpoints, pass.state.Current.Counters)
+	}
+	if c.yields == 0 {
+		t.Error("the comparison never yields to operations")
 	}
 	if told := []string{"refs-low", "counter-corrected", "counter-corrected", "reclaim-resumed"}; !slices.Equal(events, told) {
 		t.Errorf("events %v, want %v", events, told)

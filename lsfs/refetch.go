@@ -178,7 +178,7 @@ func (k *refetcher) blocks(ctx context.Context, chosen func(format.Addr) bool) e
 
 // rest is a readThrottle.
 func (k *refetcher) rest(ctx context.Context, _ int, took time.Duration) error {
-	k.ops = k.core.yield(took, k.ops, ctx.Done())
+	k.core.yield(&k.pauses, took, ctx.Done())
 	return errors.Join(ctx.Err(), k.store.Failure())
 }
 

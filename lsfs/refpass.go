@@ -12,6 +12,7 @@ import (
 // another place, which the walk of the maps may have passed. Guarded by Store.mu.
 type refPass struct {
 	window  *slotWindow
+	slots   slotCursor // of window; for the goroutine that counts
 	counts  tally
 	touched []uint64    // bitmap of the window
 	seen    []uint64    // bitmap of leaves that were counted
@@ -24,12 +25,13 @@ type refPass struct {
 
 // newRefPass returns the count for the identities of a window.
 func newRefPass(w *slotWindow) *refPass {
-	return &refPass{window: w, counts: tally{low: make([]uint8, w.slots())}, touched: make([]uint64, w.slots()/64)}
+	return &refPass{window: w, slots: w.cursor(), counts: tally{low: make([]uint8, w.slots())},
+		touched: make([]uint64, w.slots()/64)}
 }
 
 // counted returns the references to a slot. ok is false if they have changed since, or the window lacks the slot.
 func (r *refPass) counted(slot uint64) (refs uint32, ok bool) {
-	n, ok := r.window.number(slot)
+	n, ok := r.slots.number(slot)
 	if !ok || r.touched[n/64]&(1<<(n%64)) != 0 {
 		return 0, false
 	}

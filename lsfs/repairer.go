@@ -32,11 +32,11 @@ type Wanted struct {
 // it needs a place of the block, and finding places takes a walk of all maps (byPlace). A repairer is for one
 // goroutine.
 type repairer struct {
-	core  repairStore
-	donor Donor
-	red   *dedup.Reducer
-	plain [dedup.BlockSize]byte
-	ops   int64 // for yield
+	core   repairStore
+	donor  Donor
+	red    *dedup.Reducer
+	plain  [dedup.BlockSize]byte
+	pauses yielding
 }
 
 func newRepairer(s *Store, donor Donor) repairer {
@@ -51,7 +51,7 @@ type repairStore interface {
 	cachedBlock(b BID, block []byte) bool
 	ReadFingerprint(ctx context.Context, fp *dedup.Fingerprint, buf []byte) (dedup.Block, error)
 	replaceDamaged(list ...intactCopy) error
-	yield(worked time.Duration, ops int64, stop <-chan struct{}) int64
+	yield(y *yielding, worked time.Duration, stop <-chan struct{})
 }
 
 // repair is the attempt to replace one block.

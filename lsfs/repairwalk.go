@@ -64,7 +64,7 @@ func (k *repairer) attempt(ctx context.Context, job placeRepairs, met []repair) 
 		}
 	}
 	err := job.done(list)
-	k.ops = k.core.yield(time.Since(began), k.ops, ctx.Done())
+	k.core.yield(&k.pauses, time.Since(began), ctx.Done())
 	return err
 }
 

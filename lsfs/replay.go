@@ -228,8 +228,8 @@ func (s *loader) replayWindow(r *logReader, w *window, known uint64) (end *forma
 	return end, nil
 }
 
-// preloadReaders keeps the device busy while other readers wait for memory.
-const preloadReaders = 3
+// So many readers, with so many reads each, keep the device busy while some of them wait for memory.
+const preloadReaders, preloadDepth = 3, 16
 
 // preload reads all pages at once if replay needs many of them and they fit the frames. That only saves time.
 func (s *loader) preload(w *window) {
@@ -238,7 +238,7 @@ func (s *loader) preload(w *window) {
 	}
 	commits := int64(w.commits[0].before.Seq - w.first)
 	if s.loaded = w.forecast.wantsAll(commits, s.pg.Pages()-s.pg.ResidentPages()); s.loaded {
-		s.pg.Preload(preloadReaders, func() bool { return true })
+		s.pg.Preload(preloadReaders, preloadDepth, func() bool { return true })
 	}
 }
 

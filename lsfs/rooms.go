@@ -220,7 +220,7 @@ func mergePass(ctx context.Context, s *Store, c fingerprintCatalogue) error {
 	}
 	f := &mergeRun{
 		core: core{s}, merger: &s.rooms().merger, news: s.news, cat: c, refsMax: s.refsMax - mergesMax,
-		portion: s.cfg.portions.merges, stop: s.stop, ops: s.stats.ops.Load(),
+		portion: s.cfg.portions.merges, stop: s.stop,
 		pairs: make(map[BID]pair), limit: int(min(max(s.cfg.MetadataBytes/pairsPer, pairsMin), pairsMax)),
 	}
 	return f.run(ctx)

@@ -112,16 +112,34 @@ func (w *slotWindow) spans(slot uint64) bool { return w.low <= slot && slot < w.
 
 // number returns the number of a slot, if the window has its page.
 func (w *slotWindow) number(slot uint64) (n uint64, ok bool) {
-	if !w.spans(slot) {
-		return 0, false
-	}
-	page, ok := slices.BinarySearch(w.firsts, slot&^(format.EntriesPerPage-1))
-	return uint64(page)*format.EntriesPerPage + slot%format.EntriesPerPage, ok
+	c := w.cursor()
+	return c.number(slot)
 }
 
 // slot is the inverse of number.
 func (w *slotWindow) slot(n uint64) uint64 {
 	return w.firsts[n/format.EntriesPerPage] + n%format.EntriesPerPage
+}
+
+// slotCursor numbers slots like its window, but remembers the last page: the next slot of a walk is mostly on it.
+type slotCursor struct {
+	window *slotWindow
+	first  uint64 // slot at which that page begins
+	page   int    // its index in firsts, if ok
+	ok     bool
+}
+
+func (w *slotWindow) cursor() slotCursor { return slotCursor{window: w, first: lastSlot} }
+
+func (c *slotCursor) number(slot uint64) (n uint64, ok bool) {
+	if !c.window.spans(slot) {
+		return 0, false
+	}
+	if first := slot &^ (format.EntriesPerPage - 1); first != c.first {
+		c.first = first
+		c.page, c.ok = slices.BinarySearch(c.window.firsts, first)
+	}
+	return uint64(c.page)*format.EntriesPerPage + slot%format.EntriesPerPage, c.ok
 }
 
 // windowsMax bounds the windows of a walk that needs all identities. Each takes a walk of all maps, so more of them

@@ -290,22 +290,6 @@ func (r *room) charge(n int64, pages int64) {
 	p.timer.Reset(wait)
 }
 
-// yield pauses background work for as long as it has worked, at most cleanTick, if operations have run since ops was
-// counted. It returns the new count, for the next call. It returns at once when stop is closed.
-func (r *room) yield(worked time.Duration, ops int64, stop <-chan struct{}) int64 {
-	now := r.stats.ops.Load()
-	if now == ops {
-		return now
-	}
-	t := time.NewTimer(min(worked, cleanTick))
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-stop:
-	}
-	return now
-}
-
 // gave notes that segments became free, and updates the cost of a byte.
 func (r *room) gave(segments int) {
 	p := &r.throttle

@@ -23,9 +23,8 @@ type trimStore interface {
 	post(t *task) error
 	roomToShed(most int64) int64
 	nearlyFull() bool
-	levels() levels
 	freePages()
-	yield(worked time.Duration, ops int64, stop <-chan struct{}) int64
+	yield(y *yielding, worked time.Duration, stop <-chan struct{})
 	health
 }
 
@@ -46,7 +45,7 @@ func (t *trimmer) loop() {
 // trim frees what one volume or snapshot does not need any more, and removes it if it is deleted. While clients are at
 // work, half of the time is theirs, unless they may run out of room before.
 func (t *trimmer) trim(v *Volume) error {
-	ops := t.core.levels().ops
+	var y yielding
 	for !t.chore.over() {
 		next, leaves, err := t.core.nextTrim(v)
 		if next == nil || err != nil {
@@ -60,7 +59,7 @@ func (t *trimmer) trim(v *Volume) error {
 			return err
 		}
 		if next.kind != taskForget && !t.core.nearlyFull() {
-			ops = t.core.yield(time.Since(began), ops, t.stop)
+			t.core.yield(&y, time.Since(began), t.stop)
 		}
 	}
 	return nil

@@ -76,6 +76,7 @@ type leafWalk struct {
 	skip       func(uint32) bool
 	f          func(vol.ID, uint64, uint32, []byte)
 	throttle   readThrottle
+	pauses     yielding
 	buf        []byte // aligned: a leaf and its elder
 	counted    []byte // a leaf without the words that its elder counts; nil: f gets all words
 	unreadable error
@@ -157,6 +158,7 @@ func (w *leafWalk) step(ctx context.Context, v *Volume, k int, i uint64) (next u
 		if err := ctx.Err(); err != nil {
 			return 0, err
 		}
+		began := time.Now()
 		s.mu.RLock()
 		t := treeOf(v, k)
 		if end := w.above(t, i); end != 0 {
@@ -183,13 +185,13 @@ func (w *leafWalk) step(ctx context.Context, v *Volume, k int, i uint64) (next u
 		if data != nil {
 			w.f(v.id, i&^(format.WordsPerPage-1), leaf, data)
 			s.mu.RUnlock()
+			s.yield(&w.pauses, time.Since(began), ctx.Done())
 			return next, nil
 		}
-		start := time.Now()
 		if err := lacks.unlockAndRead(s); err != nil {
 			return next, lost(err)
 		}
-		if err := w.throttle(ctx, format.PageSize, time.Since(start)); err != nil {
+		if err := w.throttle(ctx, format.PageSize, time.Since(began)); err != nil {
 			return 0, err
 		}
 	}

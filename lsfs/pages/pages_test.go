@@ -335,7 +335,10 @@ func TestPreload(t *testing.T) {
 	at := pg.Entry(damaged).Addr
 	good := m.pages[at]
 	m.pages[at] = make([]byte, format.PageSize)
-	pg.Preload(1, func() bool { return true })
+	if pg.Preload(1, 2, func() bool { return m.reads == 0 }); m.reads != 2 || m.held != 0 {
+		t.Errorf("ended after one batch of two reads, it has made %d and holds %d segments", m.reads, m.held)
+	}
+	pg.Preload(1, 4, func() bool { return true })
 	if !pg.Missing(damaged) || pg.ResidentPages() != pg.Pages()-1 {
 		t.Errorf("%d of %d pages are in RAM, want all but one", pg.ResidentPages(), pg.Pages())
 	}
@@ -373,7 +376,7 @@ func TestPreloadWithinBound(t *testing.T) {
 		pg.frames.free() // as after a start
 		pg.frames = frames{}
 		pg.SetFrames(slabs * slabFrames)
-		pg.Preload(3, func() bool { return true })
+		pg.Preload(3, 16, func() bool { return true })
 		if all := pg.ResidentPages() == pg.Pages(); all != (slabs == 8) || pg.FrameBytes() > int64(slabs)*slabBytes {
 			t.Errorf("BOUNDED: %d of %d pages are in %d MiB, with room for %d slabs", pg.ResidentPages(), pg.Pages(),
 				pg.FrameBytes()>>20, slabs)
@@ -408,7 +411,7 @@ func TestPreloadBesideChanges(t *testing.T) {
 		set(leaf, 1)
 	}
 	store()
-	pg.Preload(1, func() bool { return false })
+	pg.Preload(1, 4, func() bool { return false })
 	if n := pg.ResidentPages(); n != 0 {
 		t.Fatalf("%d pages were read after the end", n)
 	}
@@ -417,7 +420,7 @@ func TestPreloadBesideChanges(t *testing.T) {
 		set(20, 2)
 		store()
 	}
-	pg.Preload(1, func() bool { return true })
+	pg.Preload(1, 4, func() bool { return true })
 	if n := pg.ResidentPages(); n != pg.Pages()-1 {
 		t.Errorf("%d of %d pages are in RAM, want all but the one that moved", n, pg.Pages())
 	}

@@ -8,11 +8,8 @@ import (
 	"github.com/twinsan/twinsan/lsfs/format"
 )
 
-const (
-	// preloadGap is the gap that a run may have: reading it takes less time than another read.
-	preloadGap = 28 << 10
-	runsAtOnce = 16
-)
+// preloadGap is the gap that a run may have: reading it takes less time than another read.
+const preloadGap = 28 << 10
 
 // preloader is one reader of Preload. It fills a new slab without the lock, so that nobody waits while the kernel finds
 // the memory. Then the pager adopts the slab.
@@ -20,7 +17,8 @@ type preloader struct {
 	pg    *Pager
 	list  []standing // still to read, by address
 	runs  []run      // for this slab; the first address of each is held
-	buf   []byte     // for runsAtOnce runs
+	goOn  func() bool
+	buf   []byte // for a batch of runs
 	slab  []byte
 	pages []loaded // pages[i] is in frame i+1 of the slab: frame 0 of the first slab is none
 }
@@ -33,18 +31,18 @@ type loaded struct {
 
 // Preload reads all pages that are not in RAM, in the order of their places. That takes a fraction of the time of
 // reading each by itself. It skips pages that it cannot read or that are damaged: Fault deals with them when they are
-// needed. So many readers work side by side. Each calls goOn before it fills a slab, and ends when that returns false
-// or all frames are in use. Preload takes the lock itself.
-func (pg *Pager) Preload(readers int, goOn func() bool) {
+// needed. So many readers work side by side, each with batches of depth reads. A reader calls goOn before each batch,
+// and ends when that returns false or all frames are in use. Preload takes the lock itself.
+func (pg *Pager) Preload(readers, depth int, goOn func() bool) {
 	list := pg.notResident()
 	sortByAddress(list)
 	var all sync.WaitGroup
 	for part := range slices.Chunk(list, max(len(list)/readers+1, slabFrames)) {
 		all.Go(func() {
-			p := &preloader{pg: pg, list: part, buf: device.AlignedBuffer(runsAtOnce * runBytes)}
+			p := &preloader{pg: pg, list: part, goOn: goOn, buf: device.AlignedBuffer(depth * runBytes)}
 			defer device.FreeAligned(p.buf)
-			for goOn() && p.plan() {
-				if p.read(); !p.adopt() {
+			for p.plan() {
+				if more := p.read(); !p.adopt() || !more {
 					return
 				}
 			}
@@ -90,23 +88,30 @@ func (p *preloader) plan() bool {
 	return len(p.runs) > 0
 }
 
-// read fills a new slab with the intact pages of the runs.
-func (p *preloader) read() {
-	disks := p.pg.disks
-	p.slab, p.pages = device.AlignedBuffer(slabBytes), p.pages[:0]
-	var reads [runsAtOnce]device.Read
-	for runs := range slices.Chunk(p.runs, runsAtOnce) {
-		batch := make([]*device.Read, len(runs))
-		for i, run := range runs {
-			batch[i] = &reads[i]
-			batch[i].P = p.buf[i*runBytes:][:run.bytes()]
-			disks.Plan(batch[i], run[0].Addr)
+// read fills a new slab with the intact pages of the runs. It returns false if goOn has ended it.
+func (p *preloader) read() (more bool) {
+	p.slab, p.pages, more = device.AlignedBuffer(slabBytes), p.pages[:0], true
+	for runs := range slices.Chunk(p.runs, len(p.buf)/runBytes) {
+		if more = more && p.goOn(); more {
+			p.readBatch(runs)
 		}
-		disks.ReadBatch(batch)
-		for i, run := range runs {
-			disks.Release(run[0].Addr)
-			p.keep(run, &reads[i])
+		for _, run := range runs {
+			p.pg.disks.Release(run[0].Addr)
 		}
+	}
+	return more
+}
+
+func (p *preloader) readBatch(runs []run) {
+	reads, batch := make([]device.Read, len(runs)), make([]*device.Read, len(runs))
+	for i, run := range runs {
+		batch[i] = &reads[i]
+		batch[i].P = p.buf[i*runBytes:][:run.bytes()]
+		p.pg.disks.Plan(batch[i], run[0].Addr)
+	}
+	p.pg.disks.ReadBatch(batch)
+	for i, run := range runs {
+		p.keep(run, &reads[i])
 	}
 }
 

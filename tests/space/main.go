@@ -8,6 +8,7 @@
 //	go run ./tests/space large -tib 2       cost per operation and RAM of very large pools (make bench-64t)
 //	go run ./tests/space snapshots          what snapshots cost the writes after them (make bench-snapshots)
 //	go run ./tests/space writes             what a random write writes, and where (make bench-writes)
+//	go run ./tests/space beside             random writes beside work on all metadata (make bench-beside)
 //	go run ./tests/space backups            what images take in a pool and in backups (make bench-backups)
 //	go run ./tests/space plot IN.json       the pictures of docs/ from what bench saved
 package main
@@ -19,12 +20,12 @@ import (
 
 func main() {
 	if len(os.Args) < 2 {
-		fmt.Fprintln(os.Stderr, "usage: space bench|soak|open|budget|large|snapshots|writes|backups|plot [flags]")
+		fmt.Fprintln(os.Stderr, "usage: space bench|soak|open|budget|large|snapshots|writes|beside|backups|plot [flags]")
 		os.Exit(2)
 	}
 	run := map[string]func(args []string) error{"bench": bench, "soak": soak, "soaked": soaked, "open": opened,
 		"budget": budgeted, "large": large, "snapshots": snapshots, "writes": writes,
-		"backups": backups, "plot": plot}[os.Args[1]]
+		"beside": beside, "backups": backups, "plot": plot}[os.Args[1]]
 	if run == nil {
 		fmt.Fprintf(os.Stderr, "space: no such command: %s\n", os.Args[1])
 		os.Exit(2)

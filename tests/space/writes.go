@@ -56,7 +56,7 @@ func writes(args []string) error {
 
 // overwriting says how a volume is overwritten.
 type overwriting struct {
-	path                    string
+	path, catalogue         string
 	ram, scale, warm, count int64
 	rate, together          int
 	profile                 string
@@ -98,7 +98,7 @@ func (c *overwriting) open() (*synthetic, *sparse, error) {
 func (c *overwriting) config(d *sparse) lsfs.Config {
 	return lsfs.Config{Devices: []string{c.path}, Key: key, MetadataRAM: c.ram << 20 / c.scale, L1Bytes: 1 << 20,
 		MergeInterval: -1, ColdAfter: -1, ScrubInterval: -1, CheckpointBytes: 1 << 30 / c.scale,
-		CheckpointInterval: 30 * time.Second / time.Duration(c.scale),
+		CheckpointInterval: 30 * time.Second / time.Duration(c.scale), Catalogue: c.catalogue,
 		OpenDevice: func(path string) (device.Device, error) {
 			_, err := d.open(path)
 			return d, err
