@@ -17,8 +17,8 @@ type fingerprintCatalogue interface {
 	Lookup(list []catalogue.Block, f func(i int, ref uint64, found bool)) error
 	// Put stores entries durably.
 	Put(list []catalogue.Block) error
-	// Marks and PutMarks keep a number for each identity page, 0 at first.
-	Marks(group uint64, dst *[catalogue.MarksPerGroup]uint64) error
+	// Marks and PutMarks keep a mark for each identity page, zero at first.
+	Marks(group uint64, dst *[catalogue.MarksPerGroup]catalogue.Mark) error
 	PutMarks(list []catalogue.GroupMarks) error
 	// Reset empties it.
 	Reset() error
@@ -61,7 +61,7 @@ type merger struct {
 // MergeResult is what a pass that merges duplicates found and did.
 type MergeResult struct {
 	Started, Finished time.Time
-	Looked            int64 // identities whose fingerprints were looked up: those of pages that had changed
+	Looked            int64 // identities whose fingerprints were looked up: those that no earlier pass has settled
 	Found             int64 // identities of these whose content was already stored elsewhere
 	Blocks            int64 // stored blocks that were removed
 	Bytes             int64 // their stored bytes

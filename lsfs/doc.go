@@ -72,7 +72,7 @@
 //	cold.go recompress.go        compressing cold blocks anew, eight at a time
 //	tier.go drain.go             blocks that move between classes of devices, or leave a device
 //	trim.go                      freeing the blocks behind new ends, and of deleted volumes and snapshots
-//	background.go duplicates.go  merging blocks that are stored twice
+//	background.go duplicates.go mergemark.go  merging blocks that are stored twice
 //	scrub.go scrubpass.go        passes that verify all that is stored, and repair it; their phases:
 //	scrubpages.go refcheck.go scrubblocks.go scrubcommits.go scrubproof.go
 //	repairer.go repairwalk.go    finding intact copies of many damaged blocks, and their places. These come from:

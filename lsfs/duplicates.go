@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"iter"
 	"math/bits"
@@ -20,10 +19,10 @@ import (
 // A pass has two parts, which alternate when there are many duplicates.
 //
 // The first part walks the identity pages and looks each fingerprint up in the catalogue. A fingerprint that is not
-// there is added. If the catalogue has it with another identity that is alive, the two identities are a pair. Pages
-// that have not changed since the last look are skipped: the catalogue keeps a digest of each page, and stores it
-// after the page's fingerprints. A page with a pair gets no digest, so the next pass looks at it again if this one
-// cannot merge the pair.
+// there is added. If the catalogue has it with another identity that is alive, the two identities are a pair.
+// Identities that an earlier pass has looked up are skipped: the catalogue keeps a mark for each page, and stores it
+// after the page's fingerprints. The mark leaves out the first identity of a pair, so the next pass looks at it again
+// if this one cannot merge the pair.
 //
 // The second part walks the maps of volumes and snapshots, because nothing leads from an identity to the blocks that
 // are mapped to it. Where a map names the first identity of a pair, it makes the map name the second. Before the
@@ -36,6 +35,8 @@ const (
 	// gatherMax is how many identities are looked up at once, sorted. The more there are, the closer together are
 	// their entries in the catalogue.
 	gatherMax = 16 << 10
+	// groupsMax bounds the groups of marks that wait for that (BOUNDED).
+	groupsMax = 1 << 10
 	// pairsPer is how many bytes of RAM for metadata allow one pair. A pair takes some 48 bytes.
 	pairsPer = 1024
 	pairsMin = 4 << 10
@@ -103,7 +104,7 @@ func (f *mergeRun) run(ctx context.Context) error {
 		if err := f.gather(low); err != nil {
 			return err
 		}
-		if len(f.list) >= gatherMax {
+		if len(f.list) >= gatherMax || len(f.groups) >= groupsMax {
 			if err := f.look(); err != nil {
 				return err
 			}
@@ -125,47 +126,25 @@ func (f *mergeRun) run(ctx context.Context) error {
 // rest leaves operations as much time as the work took.
 func (f *mergeRun) rest(worked time.Duration) { f.core.yield(&f.pauses, worked, f.stop) }
 
-// digest identifies the live entries of an identity page; 0: there are none. It leaves out entries without
-// references, which wait for a later pass, and lost blocks until they are repaired.
-func digest(page []byte) (d uint64) {
-	for i := range format.EntriesPerPage {
-		if e := format.EntryAt(page, i); merges(e) {
-			// Fingerprints are uniformly distributed, so a simple hash is enough, if it depends on their order.
-			d = bits.RotateLeft64(d, 5)*0x9e3779b97f4a7c15 + binary.LittleEndian.Uint64(e) + uint64(i)<<16 + uint64(
-				format.EntryGeneration(e)) + 1
-		}
-	}
-	return d
-}
-
-// merges says whether the block of an entry can be merged.
-func merges(e []byte) bool {
-	return format.EntryAddr(e) != 0 && format.EntryRefs(e) > 0 && !format.EntryLost(e)
-}
-
-// gather adds the identities of one group of pages to the list, except those of pages that have not changed.
+// gather adds the new identities of one group of pages to the list.
 func (f *mergeRun) gather(low uint64) error {
 	g := catalogue.GroupMarks{Group: low / groupSlots}
 	if err := f.cat.Marks(g.Group, &g.Marks); err != nil {
 		return err
 	}
-	before, changed := len(f.list), false
+	before, was := len(f.list), g.Marks
 	err := f.core.peekEntries(low, low+groupSlots, func(first uint64, page []byte) {
 		f.pages++
 		mark := &g.Marks[first/format.EntriesPerPage%fillPages]
-		d := digest(page)
-		if d == *mark {
-			return
-		}
-		*mark, changed = d, true
-		for i := range format.EntriesPerPage {
-			if e := format.EntryAt(page, i); merges(e) {
-				f.list = append(f.list, catalogue.Block{Fingerprint: dedup.Fingerprint(e[:32]),
-					Ref: uint64(identityAt(BID(first), i, e))})
-			}
+		now, fresh := markPage(page, *mark)
+		for *mark = now; fresh != 0; fresh &= fresh - 1 {
+			i := bits.TrailingZeros64(fresh)
+			e := format.EntryAt(page, i)
+			f.list = append(f.list, catalogue.Block{Fingerprint: dedup.Fingerprint(e[:32]),
+				Ref: uint64(identityAt(BID(first), i, e))})
 		}
 	})
-	if changed {
+	if g.Marks != was {
 		f.groups = append(f.groups, g)
 	}
 	n := int64(len(f.list) - before)
@@ -220,14 +199,14 @@ func (f *mergeRun) look() error {
 	return err
 }
 
-// lookAgain makes the next pass look at the page of an identity again.
+// lookAgain makes the next pass look at an identity again.
 func (f *mergeRun) lookAgain(b BID) {
 	page := b.slot() / format.EntriesPerPage
 	i, ok := slices.BinarySearchFunc(f.groups, page/fillPages, func(g catalogue.GroupMarks, n uint64) int {
 		return cmp.Compare(g.Group, n)
 	})
 	if ok {
-		f.groups[i].Marks[page%fillPages] = 0
+		f.groups[i].Marks[page%fillPages].Slots &^= 1 << (b.slot() % format.EntriesPerPage)
 	}
 }
 

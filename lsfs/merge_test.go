@@ -35,7 +35,7 @@ func (c mapCatalogue) Put(list []catalogue.Block) error {
 	return nil
 }
 
-func (mapCatalogue) Marks(_ uint64, dst *[catalogue.MarksPerGroup]uint64) error {
+func (mapCatalogue) Marks(_ uint64, dst *[catalogue.MarksPerGroup]catalogue.Mark) error {
 	clear(dst[:])
 	return nil
 }
@@ -117,12 +117,9 @@ func TestMergeWhatWasForgotten(t *testing.T) {
 	}
 	check()
 
-	// Pages that have not changed are not looked at again.
-	if got := mustMerge(t, s); got.Looked > distinct+distinct/8 || got.Found != 0 {
-		t.Fatalf("again: %+v", got)
-	}
+	// No block is looked up twice.
 	if got := mustMerge(t, s); got.Looked != 0 {
-		t.Fatalf("a third time: %+v", got)
+		t.Fatalf("again: %+v", got)
 	}
 
 	// The catalogue outlives a start, and its loss and damage.

@@ -27,9 +27,6 @@ import (
 	"github.com/twinsan/twinsan/dedup"
 )
 
-// MarksPerGroup is the number of marks that the catalogue keeps as one value.
-const MarksPerGroup = 32
-
 // Block is a fingerprint and the reference of a stored block that has it.
 type Block struct {
 	Fingerprint dedup.Fingerprint
@@ -42,7 +39,7 @@ type Block struct {
 //
 //	"f" first 16 bytes of the fingerprint   reference u64
 //	"i"                                     pool [16]
-//	"p" group u64, big endian               MarksPerGroup marks u64: the caller's notes on pages
+//	"p" group u64, big endian               MarksPerGroup x Mark
 //
 // Integers in values are little endian. Badger's checksums cover both.
 type Badger struct {
@@ -303,8 +300,8 @@ func (c *Badger) Put(list []Block) error {
 
 func groupKey(group uint64) []byte { return binary.BigEndian.AppendUint64([]byte{markKey}, group) }
 
-// Marks fills dst with the marks of a group of pages, 0 where there is none.
-func (c *Badger) Marks(group uint64, dst *[MarksPerGroup]uint64) error {
+// Marks fills dst with the marks of a group of pages, zero where there is none.
+func (c *Badger) Marks(group uint64, dst *[MarksPerGroup]Mark) error {
 	clear(dst[:])
 	err := c.db.View(func(txn *badger.Txn) error {
 		item, err := txn.Get(groupKey(group))
@@ -315,9 +312,7 @@ func (c *Badger) Marks(group uint64, dst *[MarksPerGroup]uint64) error {
 			return err
 		}
 		return item.Value(func(v []byte) error {
-			for i := range min(len(v)/8, MarksPerGroup) {
-				dst[i] = binary.LittleEndian.Uint64(v[8*i:])
-			}
+			*dst = parseMarks(v)
 			return nil
 		})
 	})
@@ -325,12 +320,6 @@ func (c *Badger) Marks(group uint64, dst *[MarksPerGroup]uint64) error {
 		return fmt.Errorf("marks of the fingerprint catalogue: %w", err)
 	}
 	return nil
-}
-
-// GroupMarks are the marks of one group.
-type GroupMarks struct {
-	Group uint64
-	Marks [MarksPerGroup]uint64
 }
 
 // PutMarks sets marks. The caller must first have stored the entries that a mark stands for.
@@ -344,11 +333,7 @@ func (c *Badger) PutMarks(list []GroupMarks) error {
 	b := c.db.NewWriteBatch()
 	defer b.Cancel()
 	for i := range list {
-		v := make([]byte, 0, 8*MarksPerGroup)
-		for _, m := range list[i].Marks {
-			v = binary.LittleEndian.AppendUint64(v, m)
-		}
-		if err := b.Set(groupKey(list[i].Group), v); err != nil {
+		if err := b.Set(groupKey(list[i].Group), encodeMarks(&list[i].Marks)); err != nil {
 			return fmt.Errorf("marks of the fingerprint catalogue: %w", err)
 		}
 	}

@@ -1,11 +1,14 @@
 package catalogue
 
 import (
+	"bytes"
 	"errors"
 	"log/slog"
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/dgraph-io/badger/v4"
 
 	"github.com/twinsan/twinsan/dedup"
 )
@@ -51,7 +54,7 @@ func TestCatalogue(t *testing.T) {
 		if err := c.Put(list); err != nil {
 			t.Fatal(err)
 		}
-		if err := c.PutMarks([]GroupMarks{{Group: 3, Marks: [MarksPerGroup]uint64{0: 5, 31: 6}}}); err != nil {
+		if err := c.PutMarks([]GroupMarks{{Group: 3, Marks: [MarksPerGroup]Mark{0: {5, 6, 7}, 31: {Newest: 8}}}}); err != nil {
 			t.Fatal(err)
 		}
 		c.mustHold(t, list, true)
@@ -69,11 +72,11 @@ func TestCatalogue(t *testing.T) {
 	}
 	reopen(1)
 	c.mustHold(t, list, true)
-	var marks [MarksPerGroup]uint64
-	if err := c.Marks(3, &marks); err != nil || marks[0] != 5 || marks[31] != 6 {
+	var marks [MarksPerGroup]Mark
+	if err := c.Marks(3, &marks); err != nil || marks != [MarksPerGroup]Mark{0: {5, 6, 7}, 31: {Newest: 8}} {
 		t.Fatal(marks, err)
 	}
-	if err := c.Marks(4, &marks); err != nil || marks != [MarksPerGroup]uint64{} {
+	if err := c.Marks(4, &marks); err != nil || marks != [MarksPerGroup]Mark{} {
 		t.Fatal(marks, err)
 	}
 	if c.Bytes() < 20_000*25 {
@@ -149,5 +152,19 @@ func TestCatalogue(t *testing.T) {
 	}
 	if _, err := os.Stat(filepath.Join(dir, dirName+".open")); !errors.Is(err, os.ErrNotExist) {
 		t.Fatal(err)
+	}
+}
+
+// TestDigestsAreNoMarks: the first release keeps 8 bytes for each page. Its pages count as not looked up.
+func TestDigestsAreNoMarks(t *testing.T) {
+	c := mustOpenCatalogue(t, t.TempDir(), 1)
+	defer c.Close()
+	digests := bytes.Repeat([]byte{0xff}, 8*MarksPerGroup)
+	if err := c.db.Update(func(txn *badger.Txn) error { return txn.Set(groupKey(3), digests) }); err != nil {
+		t.Fatal(err)
+	}
+	var marks [MarksPerGroup]Mark
+	if err := c.Marks(3, &marks); err != nil || marks != [MarksPerGroup]Mark{} {
+		t.Fatal(marks, err)
 	}
 }
