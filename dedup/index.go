@@ -60,18 +60,23 @@ type indexLock struct {
 // each fingerprint, so that an answer is a candidate which the caller verifies. An insert into a
 // full set replaces an entry, if possible one that no lookup has found lately. Filled to four
 // fifths, the index has lost 4 % of its entries. A lost entry costs savings, never data. All
-// methods except Close are safe for concurrent use.
+// methods except Extend and Close are safe for concurrent use.
 type Index struct {
 	mem   []byte
 	sets  []set
 	locks []indexLock // BOUNDED: lock i guards the sets whose number is i modulo indexLocks
 
+	usable  atomic.Uint64 // sets; the others take no entries yet
 	closing atomic.Bool
 	coming  sync.WaitGroup // bringIn
 }
 
-// NewIndex makes an index of at most the given bytes (at least one set, 128 bytes). A goroutine
-// brings its memory in: few operations pay for a page fault, and a start does not wait for it.
+// IndexAtOnce bounds the memory of an index whose page faults callers may meet. Fingerprints are spread evenly, so the
+// first few thousand would wait for all of it: for seconds, if it has some GiB.
+const IndexAtOnce = 256 << 20
+
+// NewIndex makes an index of at most the given bytes (at least one set, 128 bytes). Up to IndexAtOnce
+// bytes are usable at once, and a goroutine brings their memory in. The rest needs Extend.
 func NewIndex(bytes int64) (*Index, error) {
 	n := bytes / setBytes
 	if n < 1 || n > 1<<40 {
@@ -87,17 +92,29 @@ func NewIndex(bytes int64) (*Index, error) {
 		sets:  unsafe.Slice((*set)(unsafe.Pointer(unsafe.SliceData(mem))), n),
 		locks: make([]indexLock, min(indexLocks, n)),
 	}
-	x.coming.Go(x.bringIn)
+	first := int(min(n, IndexAtOnce/setBytes))
+	x.usable.Store(uint64(first))
+	x.coming.Go(func() { x.bringIn(0, first) })
 	return x, nil
 }
 
 // hugeSets is how many sets a huge page of 2 MiB holds.
 const hugeSets = 2 << 20 / setBytes
 
-// bringIn has the kernel back the index with memory: it writes to each page, and changes nothing. MADV_POPULATE_WRITE
+// Extend makes one more huge page of the index usable, and says whether there are further ones. One goroutine calls it,
+// beside the other methods.
+func (x *Index) Extend() (more bool) {
+	first := int(x.usable.Load())
+	end := min(first+hugeSets, len(x.sets))
+	x.bringIn(first, end)
+	x.usable.Store(uint64(end))
+	return end < len(x.sets)
+}
+
+// bringIn has the kernel back some sets with memory: it writes to each page, and changes nothing. MADV_POPULATE_WRITE
 // would do that with fewer faults, but the process can map no other memory meanwhile, which holds up a start.
-func (x *Index) bringIn() {
-	for i := 0; i < len(x.sets) && !x.closing.Load(); i += os.Getpagesize() / setBytes {
+func (x *Index) bringIn(first, end int) {
+	for i := first; i < end && !x.closing.Load(); i += os.Getpagesize() / setBytes {
 		l := &x.locks[i%len(x.locks)]
 		l.Lock()
 		atomic.OrUint32(&x.sets[i].hand, 0) // the compiler keeps an atomic write
@@ -109,9 +126,12 @@ func (x *Index) bringIn() {
 }
 
 // locate returns the set and the tag of a fingerprint, from different bits of it. The fingerprint
-// is a keyed hash: its bits are uniform, and no client can aim at a set.
+// is a keyed hash: its bits are uniform, and no client can aim at a set. The set is nil until it is usable.
 func (x *Index) locate(fp *Fingerprint) (*set, *indexLock, uint32) {
 	n, _ := bits.Mul64(binary.LittleEndian.Uint64(fp[:8]), uint64(len(x.sets)))
+	if x.usable.Load() <= n {
+		return nil, nil, 0
+	}
 	tag := binary.LittleEndian.Uint32(fp[8:12])
 	if tag == 0 {
 		tag = 1
@@ -122,6 +142,9 @@ func (x *Index) locate(fp *Fingerprint) (*set, *indexLock, uint32) {
 // Prefetch asks for the memory that a call with this fingerprint will need soon.
 func (x *Index) Prefetch(fp *Fingerprint) {
 	s, l, _ := x.locate(fp)
+	if s == nil {
+		return
+	}
 	prefetch.Line(l)
 	prefetch.Line(&s.tags)
 	prefetch.Line(&s.high)
@@ -141,6 +164,9 @@ func (s *set) put(i int, tag uint32, ref uint64) {
 // Candidates marks the found entries as in use.
 func (x *Index) Candidates(fp *Fingerprint, dst *[Ways]uint64) int {
 	s, l, tag := x.locate(fp)
+	if s == nil {
+		return 0
+	}
 	n := 0
 	l.Lock()
 	for i := range s.tags {
@@ -169,10 +195,10 @@ func (x *Index) Lookup(fp *Fingerprint, verify func(ref uint64) bool) (uint64, b
 // Insert remembers ref for fp. An entry with the same 32 bits is taken for the
 // same block and replaced. A reference of more than 48 bits is not remembered.
 func (x *Index) Insert(fp *Fingerprint, ref uint64) {
-	if ref>>refBits != 0 {
+	s, l, tag := x.locate(fp)
+	if s == nil || ref>>refBits != 0 {
 		return
 	}
-	s, l, tag := x.locate(fp)
 	l.Lock()
 	defer l.Unlock()
 	free := -1
@@ -207,6 +233,9 @@ func (x *Index) Insert(fp *Fingerprint, ref uint64) {
 // identity is freed.
 func (x *Index) Remove(fp *Fingerprint, ref uint64) {
 	s, l, tag := x.locate(fp)
+	if s == nil {
+		return
+	}
 	l.Lock()
 	defer l.Unlock()
 	for i := range s.tags {

@@ -240,6 +240,17 @@ func TestIndexIsOffHeapAndDoesNotAllocate(t *testing.T) {
 	}
 }
 
+// absentPages counts the pages of an index that have no memory.
+func absentPages(t *testing.T, x *Index) int {
+	t.Helper()
+	resident := make([]byte, (len(x.mem)+os.Getpagesize()-1)/os.Getpagesize())
+	if _, _, errno := unix.Syscall(unix.SYS_MINCORE, uintptr(unsafe.Pointer(&x.mem[0])), uintptr(len(x.mem)),
+		uintptr(unsafe.Pointer(&resident[0]))); errno != 0 {
+		t.Fatal(errno)
+	}
+	return len(slices.DeleteFunc(resident, func(b byte) bool { return b&1 != 0 }))
+}
+
 // TestIndexComesIn: all memory of an index is there soon, and entries that were made meanwhile are kept.
 func TestIndexComesIn(t *testing.T) {
 	const entries = 100
@@ -248,18 +259,39 @@ func TestIndexComesIn(t *testing.T) {
 		x.Insert(fpOf(n), n)
 	}
 	x.coming.Wait()
-	resident := make([]byte, (len(x.mem)+os.Getpagesize()-1)/os.Getpagesize())
-	if _, _, errno := unix.Syscall(unix.SYS_MINCORE, uintptr(unsafe.Pointer(&x.mem[0])), uintptr(len(x.mem)),
-		uintptr(unsafe.Pointer(&resident[0]))); errno != 0 {
-		t.Fatal(errno)
-	}
-	if i := slices.IndexFunc(resident, func(b byte) bool { return b&1 == 0 }); i >= 0 {
-		t.Errorf("page %d of %d has no memory", i, len(resident))
+	if n := absentPages(t, x); n > 0 {
+		t.Errorf("%d pages have no memory", n)
 	}
 	for n := range uint64(entries) {
 		if got, ok := lookup(x, fpOf(n)); !ok || got != n {
 			t.Fatalf("entry %d is %d, %v", n, got, ok)
 		}
+	}
+}
+
+// TestIndexExtends: no call touches the end of a large index before Extend has brought it in.
+func TestIndexExtends(t *testing.T) {
+	const entries, rest = 1000, 16<<20 + 3*setBytes
+	x := newIndex(t, IndexAtOnce+rest)
+	x.coming.Wait()
+	use := func() (found int) {
+		for n := range uint64(entries) {
+			x.Prefetch(fpOf(n))
+			x.Remove(fpOf(n), n)
+			x.Insert(fpOf(n), n)
+			if _, ok := lookup(x, fpOf(n)); ok {
+				found++
+			}
+		}
+		return found
+	}
+	if found, absent := use(), absentPages(t, x); found < entries*9/10 || absent < rest/2/os.Getpagesize() {
+		t.Errorf("at first %d entries are found, and %d pages have no memory", found, absent)
+	}
+	for x.Extend() {
+	}
+	if absent, found := absentPages(t, x), use(); found != entries || absent > 0 {
+		t.Errorf("in the end %d entries are found, and %d pages have no memory", found, absent)
 	}
 }
 

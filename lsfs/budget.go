@@ -10,7 +10,7 @@ import (
 
 // RAM for metadata is one budget (Config.MetadataRAM) for four things:
 //
-//	segment table    56 bytes a segment
+//	segment table    48 bytes a segment
 //	page directory   32 bytes a page of metadata: 150 MiB for a TiB of unique blocks
 //	index            a quarter: fingerprints of blocks that may come again
 //	frames           the rest: pages of maps and identities

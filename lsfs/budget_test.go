@@ -18,8 +18,8 @@ func TestBudgetIsDivided(t *testing.T) {
 		pool, reserved, framesLeft int64
 	}{
 		{wantFrames: 256 * mib, wantIndex: 64 * mib, framesLeft: 256 * mib},
-		{ram: 1024 * mib, wantFrames: 768 * mib, wantIndex: 256 * mib, divided: true, pool: 1 << 40, reserved: 152,
-			framesLeft: 615 * mib},
+		{ram: 1024 * mib, wantFrames: 768 * mib, wantIndex: 256 * mib, divided: true, pool: 1 << 40, reserved: 151,
+			framesLeft: 616 * mib},
 		{ram: 1024 * mib, wantFrames: 768 * mib, wantIndex: 256 * mib, divided: true, pool: 64 << 40, reserved: 256,
 			framesLeft: 512 * mib},
 		{ram: 16 * mib, wantFrames: 12 * mib, wantIndex: 4 * mib, divided: true, pool: 64 << 40, reserved: 4,

@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"sync"
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/device"
@@ -314,10 +315,10 @@ func (c core) rewriteDirectory(j int, at format.Addr) {
 const idsHeld = 8192
 
 // admitWriters releases the read lock for a moment, once in idsHeld steps of a loop over all pages.
-func (s *state) admitWriters(id uint32) {
+func admitWriters(mu *sync.RWMutex, id uint32) {
 	if id%idsHeld == 0 {
-		s.mu.RUnlock()
-		s.mu.RLock()
+		mu.RUnlock()
+		mu.RLock()
 	}
 }
 
@@ -327,7 +328,7 @@ func (c core) metadataAt(f func(at format.Addr)) {
 	defer c.mu.RUnlock()
 	for id := uint32(1); id < c.pg.End(); id++ {
 		f(c.pg.Entry(id).Addr)
-		c.admitWriters(id)
+		admitWriters(&c.mu, id)
 	}
 	for _, x := range c.pg.Directory() {
 		f(x.Addr)

@@ -36,12 +36,21 @@ func (s *Store) stopping() bool {
 	}
 }
 
+// extendIndex makes all of a large index usable. It leaves operations half of the time.
+func (s *Store) extendIndex() {
+	var y yielding
+	for began := time.Now(); s.index.Extend() && !s.stopping(); began = time.Now() {
+		s.yield(&y, time.Since(began), s.stop)
+	}
+}
+
 // fillIndex puts the fingerprints of stored blocks into the index after a start, the newest first, until it has seen
 // all or the index is nearly full. Until then equal blocks may be stored twice. It leaves operations half of the
 // time.
 func (s *Store) fillIndex() {
 	defer close(s.filled)
 	defer s.damages.suspects.end()
+	s.extendIndex()
 	s.preloadPages()
 	slots := s.index.Stats().Slots
 	inserted := int64(0)

@@ -105,3 +105,20 @@ func TestReplayLooksAhead(t *testing.T) {
 		s.free()
 	}
 }
+
+// TestLargeIndexIsFilled: after a start the index gets all blocks, also in the part that is not usable at once.
+func TestLargeIndexIsFilled(t *testing.T) {
+	oneClient(t)
+	const blocks = 1000
+	r := newRig(t, 1, 64<<20)
+	r.cfg.IndexBytes = dedup.IndexAtOnce + 32<<20
+	s := r.start()
+	mustCreate(t, s, 1, blocks)
+	putRun(newClient(t, s), 1, 1, 0, 1, blocks)
+	mustClose(t, s)
+	s = r.start()
+	defer mustClose(t, s)
+	if <-s.filled; s.index.Len() != blocks || s.index.Stats().Bytes <= dedup.IndexAtOnce {
+		t.Errorf("%+v, want %d entries", s.index.Stats(), blocks)
+	}
+}

@@ -74,7 +74,7 @@ func (w *ownerWalk) pages(f func(o owners)) {
 		if o := *w.owners.At(id); o != 0 && w.s.pg.Alive(id) {
 			f(o)
 		}
-		w.s.admitWriters(id)
+		admitWriters(&w.s.mu, id)
 	}
 }
 

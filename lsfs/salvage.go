@@ -57,6 +57,7 @@ func Salvage(ctx context.Context, c Config, dryRun bool, progress func(SalvagePr
 		s.free()
 		return &x.report, nil
 	}
+	s.extendIndex()
 	s.ckpt.apart.Store(true)
 	for _, loop := range []func(){s.committer, func() { s.log.flush.loop(s.stop) }, s.ckpt.loop} {
 		s.running.Go(loop)

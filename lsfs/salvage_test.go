@@ -952,3 +952,16 @@ func TestSalvageOfNewer(t *testing.T) {
 	mustEqual(t, s.Volume(1), want)
 	mustClose(t, s)
 }
+
+// TestSalvageExtendsTheIndex: with a large index too, a salvage keeps equal blocks once.
+func TestSalvageExtendsTheIndex(t *testing.T) {
+	oneClient(t)
+	r := newSalvageRig(t, 1, true, "disk0")
+	large := r.copyOf()
+	r.lose("disk0")
+	large.lose("disk0")
+	large.cfg.IndexBytes = dedup.IndexAtOnce + 64<<20
+	if got, want := large.salvage(t), r.salvage(t); got.Blocks != want.Blocks {
+		t.Errorf("with a large index %+v, with a small one %+v", got, want)
+	}
+}

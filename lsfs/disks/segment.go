@@ -39,8 +39,8 @@ type Segment struct {
 	owed    owed   // while free: its discard
 	live    uint32 // bytes of blocks that are in use
 	pages   uint32 // bytes of pages that the newest checkpoint names
-	written uint64 // mean age of its contents, as the sequence of a commit
 	stream  uint8  // what wrote it; the store gives these numbers a meaning
+	written uint64 // mean age of its contents, as the sequence of a commit
 	cut     uint64 // number of the checkpoint at whose cut it entered quarantine
 	leaves  uint64 // once cleaned: number of the checkpoint that stores its pages elsewhere
 	readers atomic.Int32

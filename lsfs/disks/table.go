@@ -70,6 +70,7 @@ func New(mu *sync.RWMutex, disks []*Disk, numbers, bytes uint32) (*Segments, err
 	t.mem, err = unix.Mmap(-1, 0, (int(numbers)+segmentsSpare)*int(SegmentRAM), unix.PROT_NONE,
 		unix.MAP_ANON|unix.MAP_PRIVATE)
 	if err == nil {
+		_ = unix.Madvise(t.mem, unix.MADV_HUGEPAGE) // a hint: it spares the start of a large pool many page faults
 		t.arena = unsafe.Slice((*Segment)(unsafe.Pointer(unsafe.SliceData(t.mem))), int(numbers)+segmentsSpare)
 		err = t.grow(numbers)
 	}

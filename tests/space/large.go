@@ -14,6 +14,7 @@ import (
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs"
+	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/lsfs/format"
 	"github.com/twinsan/twinsan/vol"
 )
@@ -144,7 +145,7 @@ func large(args []string) error {
 		time.Since(began).Seconds(), y.longest().Seconds()*1000)
 	fmt.Printf("%d pages for %d GiB; %.1f bytes of page directory for each, %d MiB of directory and segment table, "+
 		"%d MiB of frames, %d MiB resident in all\n",
-		st.Pages, *gib, float64(st.FixedBytes-int64(*tib<<40/format.SegmentMax)*56)/float64(st.Pages),
+		st.Pages, *gib, float64(st.FixedBytes-int64(*tib<<40/format.SegmentMax)*disks.SegmentRAM)/float64(st.Pages),
 		st.FixedBytes>>20, st.MetadataBytes>>20, resident()>>20)
 	if err := y.Close(); err != nil {
 		y = nil
