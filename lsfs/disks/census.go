@@ -48,21 +48,21 @@ func (t *Segments) LiveOf(d *Disk) (live int64) {
 	return live
 }
 
-// set gives a segment its state and its bytes in use, and tells census and ledger. Code that changes these fields in
-// another way calls recount afterwards.
-func (t *Segments) set(n uint32, state SegmentState, live, pages uint32) {
+// update runs a change of a segment's state or bytes in use, and tells census and ledger. Code that changes these
+// fields in another way calls recount afterwards.
+func (t *Segments) update(n uint32, change func()) {
 	seg, c := &t.all[n], &Census{}
 	if d := t.DiskOf(n); d != nil { // damaged metadata may name a segment of no disk
 		c = &d.census
 	}
 	c.count(seg, -1)
-	seg.state, seg.live, seg.pages = state, live, pages
+	change()
 	c.count(seg, 1)
 	t.ledger.mark(n)
 }
 
 func (t *Segments) setState(n uint32, state SegmentState) {
-	t.set(n, state, t.all[n].live, t.all[n].pages)
+	t.update(n, func() { t.all[n].state = state })
 }
 
 // takeCensus looks at each segment of a disk.

@@ -341,7 +341,7 @@ func (t *Segments) AddLive(a format.Addr, n int32) {
 	if n < 0 && seg.live < uint32(-n) {
 		format.Invariant("LIVE", "segment %d has %d live bytes, %d go", a.Segment(), seg.live, -n)
 	}
-	t.set(a.Segment(), seg.state, seg.live+uint32(n), seg.pages)
+	t.update(a.Segment(), func() { seg.live += uint32(n) })
 	t.live.Add(int64(n))
 	t.data.Add(int64(n))
 }
@@ -359,7 +359,7 @@ func (t *Segments) AddPages(seg uint32, n int32) {
 	if n < 0 && s.pages < uint32(-n) {
 		format.Invariant("LIVE", "segment %d has %d page bytes, %d go", seg, s.pages, -n)
 	}
-	t.set(seg, s.state, s.live, s.pages+uint32(n))
+	t.update(seg, func() { s.pages += uint32(n) })
 	t.live.Add(int64(n))
 }
 
@@ -370,7 +370,7 @@ func (t *Segments) Correct(seg, have, want uint32) bool {
 	if int64(s.live)+delta < 0 {
 		return false
 	}
-	t.set(seg, s.state, uint32(int64(s.live)+delta), s.pages)
+	t.update(seg, func() { s.live = uint32(int64(s.live) + delta) })
 	t.live.Add(delta)
 	t.data.Add(delta)
 	return true
