@@ -3,7 +3,7 @@ package pages
 // List is a slice that grows by parts, for an element per page or per frame. Appending to a plain slice of that length
 // would now and then copy hundreds of MiB, while all operations wait for the lock.
 type List[T any] struct {
-	parts []*[listPart]T
+	parts [][]T // slices: the nil check of a pointer to an array would load one more cache line
 	n     uint32
 }
 
@@ -18,7 +18,7 @@ func (l *List[T]) At(i uint32) *T { return &l.parts[i/listPart][i%listPart] }
 // Grow appends zero values until there are at least n elements.
 func (l *List[T]) Grow(n uint32) {
 	for len(l.parts)*listPart < int(n) {
-		l.parts = append(l.parts, new([listPart]T))
+		l.parts = append(l.parts, make([]T, listPart))
 	}
 	l.n = max(l.n, n)
 }
