@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/twinsan/twinsan/tests/lab"
@@ -76,8 +75,7 @@ func (b *bench) capacityAt(ctx context.Context, t *strings.Builder, pools []size
 	for i, p := range pools {
 		fmt.Fprintf(t, "| %s | %s | %s |", depth, p.label, vol.Size(p.bytes))
 		for _, column := range columns[i] {
-			slices.Sort(column)
-			fmt.Fprintf(t, " %.0f |", column[(len(column)-1)/2])
+			fmt.Fprintf(t, " %.0f |", median(column))
 		}
 		t.WriteString("\n")
 	}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -192,11 +191,6 @@ func (b *bench) costTable(ctx context.Context) (string, error) {
 			}
 		}
 	}
-	median := func(key string) float64 {
-		r := slices.Clone(rates[key])
-		slices.Sort(r)
-		return r[(len(r)-1)/2]
-	}
 	var t strings.Builder
 	fmt.Fprintf(&t, "\nWhat features cost, %d commands in flight in one session, 0 where the target does not have "+
 		"it:\n\n| command |", costDepth)
@@ -207,9 +201,9 @@ func (b *bench) costTable(ctx context.Context) (string, error) {
 	for i := range all {
 		fmt.Fprintf(&t, "| %s |", all[i].name)
 		for _, p := range places {
-			rate, share := median(p.label+all[i].name), ""
+			rate, share := median(rates[p.label+all[i].name]), ""
 			if all[i].against != "" {
-				if base := median(p.label + all[i].against); base > 0 {
+				if base := median(rates[p.label+all[i].against]); base > 0 {
 					share = fmt.Sprintf("%.2f", rate/base)
 				}
 			}

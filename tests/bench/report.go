@@ -34,9 +34,11 @@ func medianRatio(a, b []*lab.Result) float64 {
 	if len(all) == 0 {
 		return 0
 	}
-	slices.Sort(all)
-	return all[(len(all)-1)/2]
+	return median(all)
 }
+
+// median is the middle one of some values, or the lower of the two in the middle.
+func median(values []float64) float64 { return slices.Sorted(slices.Values(values))[(len(values)-1)/2] }
 
 // latency is the median and the 99th percentile of a run in us, of a mixed row for reads and writes.
 func latency(r row, result *lab.Result) (p50, p99 string) {

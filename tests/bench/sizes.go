@@ -74,13 +74,12 @@ func (b *bench) sizeTable(ctx context.Context) (string, error) {
 		for round, r := range runs[i] {
 			costs = append(costs, r.CPU.TargetUS/runs[0][round].CPU.TargetUS)
 		}
-		slices.Sort(costs)
 		starts, err := b.startsAfterKills(ctx, gib)
 		if err != nil {
 			return "", err
 		}
 		fmt.Fprintf(&t, "| %d | %.0f | %.0f | %.0f | %.1f | %.2f | %.1f s | %.1f s |\n", gib, m.IOPS,
-			m.Write.Latency.P50, m.Write.Latency.P99, m.CPU.TargetUS, costs[(len(costs)-1)/2],
+			m.Write.Latency.P50, m.Write.Latency.P99, m.CPU.TargetUS, median(costs),
 			starts[len(starts)/2].Seconds(), slices.Max(starts).Seconds())
 	}
 	return t.String(), nil
