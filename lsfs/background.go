@@ -61,7 +61,7 @@ type merger struct {
 // MergeResult is what a pass that merges duplicates found and did.
 type MergeResult struct {
 	Started, Finished time.Time
-	Looked            int64 // identities whose fingerprints were looked up: those that no earlier pass has settled
+	Looked            int64 // identities whose fingerprints were looked up: new ones, and duplicates not merged yet
 	Found             int64 // identities of these whose content was already stored elsewhere
 	Blocks            int64 // stored blocks that were removed
 	Bytes             int64 // their stored bytes

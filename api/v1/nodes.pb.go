@@ -747,7 +747,7 @@ type MergeResult struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Started  *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=started,proto3" json:"started,omitempty"`
 	Finished *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=finished,proto3" json:"finished,omitempty"`
-	// Blocks whose fingerprints were looked up: those that no earlier pass has settled.
+	// Blocks whose fingerprints were looked up: new blocks, and duplicates not merged yet.
 	Looked uint64 `protobuf:"varint,3,opt,name=looked,proto3" json:"looked,omitempty"`
 	// How many of them were stored twice.
 	Found uint64 `protobuf:"varint,4,opt,name=found,proto3" json:"found,omitempty"`

@@ -8,7 +8,7 @@ import (
 )
 
 // ledger has the segments as the last cut gave them to its root. Operations wait for a cut, so it renews only the
-// entries of marked segments: those that have changed since, and those that are on their way to be free.
+// entries of marked segments. A change marks a segment. It stays marked while it is Returning.
 //
 // The running checkpoint reads the entries without a lock. Only a start and a cut change them.
 type ledger struct {
