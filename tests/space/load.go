@@ -104,6 +104,7 @@ type load struct {
 	text  bool   // written instead of incompressible data
 	plain []byte // of a block of text
 	red   *dedup.Reducer
+	fixed []dedup.Block // if set, their stored bytes are written in turn: that takes no time
 
 	refused int
 	failed  error
@@ -142,10 +143,13 @@ func (l *load) write(no, n uint64) {
 	op.ID = vol.OpID{Epoch: 1, Seq: l.seq}
 	op.Blocks = op.Blocks[:1]
 	b := &op.Blocks[0]
-	if l.text {
+	switch {
+	case l.fixed != nil:
+		*b = l.fixed[n%uint64(len(l.fixed))]
+	case l.text:
 		text(l.plain, no, n)
 		b.Encoding, b.Data = l.red.Encode(b.Data[:0], l.plain, true)
-	} else {
+	default:
 		content(b.Data, no, n)
 	}
 	// No fingerprint is needed: there are no duplicates to find.

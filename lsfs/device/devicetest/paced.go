@@ -16,6 +16,8 @@ type Paced struct {
 	mu    sync.Mutex
 	rate  float64 // bytes a second; 0: no limit
 	flush time.Duration
+	seek  time.Duration
+	head  int64     // offset behind the last transfer
 	free  time.Time // end of the transfers so far
 	wrote int64
 }
@@ -30,6 +32,13 @@ func (d *Paced) Set(bytesPerSecond int64, flush time.Duration) {
 	d.mu.Unlock()
 }
 
+// SetSeek sets the time that a transfer takes longer if it does not begin where the last one ended.
+func (d *Paced) SetSeek(seek time.Duration) {
+	d.mu.Lock()
+	d.seek = seek
+	d.mu.Unlock()
+}
+
 // Wrote is how many bytes have been written.
 func (d *Paced) Wrote() int64 {
 	d.mu.Lock()
@@ -37,9 +46,9 @@ func (d *Paced) Wrote() int64 {
 	return d.wrote
 }
 
-// pass reserves the time in which the disk transfers n bytes more, or flushes, and returns
+// pass reserves the time in which the disk transfers n bytes at off, or flushes, and returns
 // its end.
-func (d *Paced) pass(n int, flush, write bool) time.Time {
+func (d *Paced) pass(off int64, n int, flush, write bool) time.Time {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if now := time.Now(); d.free.Before(now) {
@@ -50,6 +59,11 @@ func (d *Paced) pass(n int, flush, write bool) time.Time {
 	}
 	if flush {
 		d.free = d.free.Add(d.flush)
+	} else {
+		if off != d.head {
+			d.free = d.free.Add(d.seek)
+		}
+		d.head = off + int64(n)
 	}
 	if write {
 		d.wrote += int64(n)
@@ -59,7 +73,7 @@ func (d *Paced) pass(n int, flush, write bool) time.Time {
 
 // ReadAt is Device.ReadAt.
 func (d *Paced) ReadAt(p []byte, off int64) error {
-	end := d.pass(len(p), false, false)
+	end := d.pass(off, len(p), false, false)
 	err := d.Device.ReadAt(p, off)
 	time.Sleep(time.Until(end)) // the time of the device below is a part of it
 	return err
@@ -67,7 +81,7 @@ func (d *Paced) ReadAt(p []byte, off int64) error {
 
 // WriteAt is Device.WriteAt.
 func (d *Paced) WriteAt(p []byte, off int64) error {
-	end := d.pass(len(p), false, true)
+	end := d.pass(off, len(p), false, true)
 	err := d.Device.WriteAt(p, off)
 	time.Sleep(time.Until(end))
 	return err
@@ -75,7 +89,7 @@ func (d *Paced) WriteAt(p []byte, off int64) error {
 
 // Flush is Device.Flush.
 func (d *Paced) Flush() error {
-	end := d.pass(0, true, false)
+	end := d.pass(0, 0, true, false)
 	err := d.Device.Flush()
 	time.Sleep(time.Until(end))
 	return err

@@ -1,0 +1,191 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/twinsan/twinsan/dedup"
+	"github.com/twinsan/twinsan/lsfs"
+	"github.com/twinsan/twinsan/lsfs/device"
+	"github.com/twinsan/twinsan/lsfs/device/devicetest"
+	"github.com/twinsan/twinsan/lsfs/disks"
+	"github.com/twinsan/twinsan/lsfs/format"
+)
+
+// tiers measures writes to a pool of flash and rotating disks, after more was written than the flash holds.
+func tiers(args []string) error {
+	f := flag.NewFlagSet("tiers", flag.ExitOnError)
+	var t tiered
+	dir := f.String("dir", "/dev/shm", "directory of the pool, far faster than its disks together")
+	f.Int64Var(&t.flash, "flash-gib", 6, "size of the flash; the capacity disks together have six times as much")
+	f.Int64Var(&t.disks, "disks", 4, "capacity disks")
+	f.Int64Var(&t.rate, "mib", 150, "MiB that a capacity disk transfers in a second")
+	f.DurationVar(&t.length, "time", 10*time.Second, "of each measurement, and of the writes before it")
+	_ = f.Parse(args)
+	fmt.Println("| writes | MiB/s | p99, ms | longest, ms | log on capacity | checkpoints for each GiB | garbage |")
+	fmt.Println("| --- |" + strings.Repeat(" ---: |", 6))
+	if err := t.withPool(*dir, t.textRows); err != nil {
+		return err
+	}
+	return t.withPool(*dir, t.plainRows)
+}
+
+// tiered is the pool of tiers. Its volume has four times the size of the flash.
+type tiered struct {
+	flash, disks, rate int64
+	length             time.Duration
+
+	pool            pool
+	paced           []*devicetest.Paced
+	astray          atomic.Int64 // bytes of log that went to capacity
+	load            *load
+	blocks, written uint64
+}
+
+// rotation is the time of a seek, and of a flush: a turn of a disk with 7,200 rpm.
+const rotation = 8 * time.Millisecond
+
+// withPool makes a pool for some rows.
+func (t *tiered) withPool(parent string, rows func() error) error {
+	dir, err := os.MkdirTemp(parent, "tiers")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	c := lsfs.FormatConfig{Key: key, Devices: []string{filepath.Join(dir, "flash")}, Sizes: []int64{t.flash << 30},
+		Classes: []disks.Class{disks.Flash}}
+	for i := range t.disks {
+		c.Devices = append(c.Devices, filepath.Join(dir, fmt.Sprint(i)))
+		c.Sizes, c.Classes = append(c.Sizes, 6*t.flash<<10/t.disks<<20), append(c.Classes, disks.Capacity)
+	}
+	ctx, p := context.Background(), &t.pool
+	if err := lsfs.Format(ctx, c); err != nil {
+		return err
+	}
+	t.paced, t.blocks, t.written = nil, uint64(4*t.flash<<30)/dedup.BlockSize, 0
+	if p.Store, err = lsfs.Open(ctx, lsfs.Config{Devices: c.Devices, Key: key, L1Bytes: 1 << 20, ScrubInterval: -1,
+		MetadataBytes: 2 << 30, OpenDevice: t.openDisk}); err != nil {
+		return err
+	}
+	if p.volume, err = p.CreateVolume(ctx, 1, t.blocks, [16]byte{1}); err == nil {
+		err = rows()
+	}
+	return errors.Join(err, p.Close())
+}
+
+func (t *tiered) openDisk(path string) (device.Device, error) {
+	d := &sparse{}
+	if _, err := d.open(path); err != nil {
+		return nil, err
+	}
+	d.stored = make([]bool, d.Size()/format.PageSize)
+	if filepath.Base(path) == "flash" {
+		return d, nil
+	}
+	paced := devicetest.Pace(d)
+	t.paced = append(t.paced, paced)
+	return rotating{paced, &t.astray}, nil
+}
+
+func (t *tiered) textRows() error {
+	t.load = newLoad(&t.pool, 256)
+	t.load.fixed = someTexts()
+	t.write(t.inOrder, t.flashIsFull)
+	return t.row("in order, text", t.inOrder)
+}
+
+// plainRows writes blocks that are stored whole. They are zeros, so that the files need no room for them.
+func (t *tiered) plainRows() error {
+	plain := []dedup.Block{{Encoding: dedup.Raw, Data: make([]byte, dedup.BlockSize)}}
+	t.load = newLoad(&t.pool, 256)
+	t.load.fixed = plain
+	t.write(t.inOrder, t.flashIsFull)
+	if err := t.row("in order", t.inOrder); err != nil {
+		return err
+	}
+	if t.write(t.inOrder, func() bool { return t.blocks <= t.written }); t.load.failed != nil {
+		return t.load.failed
+	}
+	t.load = newLoad(&t.pool, 32)
+	t.load.fixed = plain
+	rng := rand.New(rand.NewPCG(1, 1))
+	random := func() uint64 { return rng.Uint64N(t.blocks) }
+	if err := t.row("at random", random); err != nil {
+		return err
+	}
+	t.write(random, func() bool { return 2*t.blocks <= t.written })
+	return t.row("at random, after long use", random)
+}
+
+func (t *tiered) inOrder() uint64 { return t.written % t.blocks }
+
+func (t *tiered) flashIsFull() bool { return t.pool.Devices()[0].FreeBytes < t.flash<<30/5 }
+
+// write writes the blocks that next names, until done returns true.
+func (t *tiered) write(next func() uint64, done func() bool) {
+	t.load.lats = t.load.lats[:0]
+	for !done() && t.load.failed == nil {
+		for range 1024 {
+			t.load.write(next(), t.written+1)
+			t.written++
+		}
+	}
+	t.load.wait()
+}
+
+// row measures writes. Only meanwhile the capacity disks are slow.
+func (t *tiered) row(name string, next func() uint64) error {
+	t.pace(t.rate<<20, rotation)
+	defer t.pace(0, 0)
+	began := time.Now()
+	over := func() bool { return t.length < time.Since(began) }
+	t.write(next, over)
+	t.astray.Store(0)
+	before, l := t.pool.Stats(), t.load
+	began = time.Now()
+	t.write(next, over)
+	took, after, room := time.Since(began).Seconds(), t.pool.Stats(), t.pool.Room()
+	mib := float64(len(l.lats)) * dedup.BlockSize / (1 << 20)
+	fmt.Printf("| %s | %.0f | %.1f | %.0f | %d %% | %.0f | %d %% |\n", name, mib/took, ms(l.percentile(0.99)),
+		ms(l.percentile(1)), 100*t.astray.Load()/max(after.StoredBytes-before.StoredBytes, 1),
+		float64(after.Checkpoints-before.Checkpoints)/mib*1024, 100*room.Garbage/room.Size)
+	return l.failed
+}
+
+func (t *tiered) pace(rate int64, turn time.Duration) {
+	for _, d := range t.paced {
+		d.Set(rate, turn)
+		d.SetSeek(turn)
+	}
+}
+
+// someTexts returns blocks that are half text and half zeros, as a node compresses them for a write.
+func someTexts() []dedup.Block {
+	list, plain, reducer := make([]dedup.Block, 256), make([]byte, dedup.BlockSize), dedup.NewReducer(key)
+	for i := range list {
+		text(plain[:dedup.BlockSize/2], uint64(i), 1)
+		list[i].Encoding, list[i].Data = reducer.Encode(make([]byte, 0, dedup.EncodeRoom), plain, true)
+	}
+	return list
+}
+
+// rotating is a capacity disk that counts the bytes of log that it gets.
+type rotating struct {
+	*devicetest.Paced
+	log *atomic.Int64
+}
+
+func (d rotating) WriteAt(p []byte, off int64) error {
+	if ofLog(p) {
+		d.log.Add(int64(len(p)))
+	}
+	return d.Paced.WriteAt(p, off)
+}
