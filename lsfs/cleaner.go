@@ -3,8 +3,6 @@ package lsfs
 import (
 	"sync"
 	"time"
-
-	"github.com/twinsan/twinsan/lsfs/disks"
 )
 
 // cleaner frees space: it chooses segments, has the mover empty them, and asks for the checkpoints that carry them
@@ -20,6 +18,7 @@ type cleaner struct {
 	shortage   *shortage
 	garbageMax int64 // percent of the pool
 
+	demote func() (more bool)   // keeps room for the log on flash
 	urgent []func() (more bool) // other work for the mover, done while enough segments are free
 	timed  []func()             // work that is done at each tick
 
@@ -30,6 +29,7 @@ type cleaner struct {
 	victims victims // guarded by turn
 
 	// Used by the cleaner's goroutine only.
+	crew  crew
 	stall stall
 	ops   int64     // operations at the last tick
 	ahead time.Time // cleanAhead does nothing earlier
@@ -66,7 +66,7 @@ func (c *cleaner) stopped() bool {
 func (c *cleaner) loop() {
 	tick := time.NewTicker(cleanTick)
 	defer tick.Stop()
-	defer c.free()
+	defer c.crew.close()
 	for {
 		ticked := false
 		select {
@@ -75,11 +75,13 @@ func (c *cleaner) loop() {
 			ticked = true
 		}
 		for c.may() && c.step() {
+			if !c.store.levels().short() {
+				c.demote()
+			}
 		}
 		for _, f := range c.urgent {
 			if c.may() && f() {
 				c.shortage.raise()
-				break
 			}
 		}
 		if c.stopped() {
@@ -89,7 +91,7 @@ func (c *cleaner) loop() {
 			c.full(c.store.levels().short()) // operations fail instead of waiting
 		}
 		if ticked && c.may() {
-			c.tryUnread()
+			c.unread.retry(c.segs)
 			c.cleanAhead()
 			for _, f := range c.timed {
 				f()
@@ -104,31 +106,6 @@ func (c *cleaner) may() bool {
 	return c.core.Failure() == nil && !c.stopped() && !c.doubts.low.Load()
 }
 
-// The cleaner tries segments again that a device could not read: after unreadAgain, and after unreadShare times as long
-// as the failed reads took. It frees no space while it waits for them.
-const unreadAgain, unreadShare = time.Minute, 20
-
-// tryUnread allows the cleaning of segments that a device could not read a while ago: a cable may have been loose.
-func (c *cleaner) tryUnread() {
-	c.turn.Lock()
-	defer c.turn.Unlock()
-	if c.unread.IsZero() || time.Now().Before(c.unread) {
-		return
-	}
-	c.unread = time.Time{}
-	var list []*disks.Segment
-	for _, seg := range c.segs.Scan() {
-		if seg.Unread() {
-			list = append(list, seg)
-		}
-	}
-	c.segs.Change(func() {
-		for _, seg := range list {
-			seg.Retry()
-		}
-	})
-}
-
 // step does the most urgent work for free space: it cleans the best segment, or has a checkpoint taken that frees
 // cleaned ones. It says whether to go on.
 func (c *cleaner) step() bool {
@@ -138,6 +115,8 @@ func (c *cleaner) step() bool {
 	}
 	if !l.short() {
 		c.full(false)
+	} else {
+		c.crew.wait() // else a round would end before its work
 	}
 	if l.free >= l.goal() {
 		return false
@@ -149,7 +128,7 @@ func (c *cleaner) step() bool {
 	if l.free+coming < l.goal() && c.stall.mayClean(coming) {
 		if n, ok := c.victim(l.free < l.reserve+l.span/4); ok && c.store.roomToClean(n) {
 			start := time.Now()
-			c.empty(n, toClean)
+			c.crew.empty(n, toClean)
 			c.stall.cleaned++
 			if l.free > l.reserve+l.span {
 				c.rest(time.Since(start))
@@ -230,7 +209,7 @@ func (c *cleaner) cleanAhead() {
 		if !ok || !c.may() || !c.store.roomToClean(n) {
 			return
 		}
-		c.empty(n, why)
+		c.crew.empty(n, why)
 		coming++
 		if over && c.store.Room().Garbage < aim {
 			break

@@ -224,7 +224,7 @@ func TestSlowGain(t *testing.T) {
 	t.Parallel()
 	s := newRig(t, 1, 16<<20).start()
 	g := &slowGain{cleanStore: core{s}, spare: 1000}
-	c := cleaner{store: g, mover: mover{segs: s.segs}, victims: victims{store: core{s}, segs: s.segs}}
+	c := cleaner{store: g, mover: mover{moving: &moving{segs: s.segs}}, victims: victims{store: core{s}, segs: s.segs}}
 	for i := range 2 * roundsMax {
 		if !c.step() || g.full {
 			t.Fatalf("full after %d checkpoints", i+1)

@@ -469,5 +469,5 @@ func (c core) roomToClean(n uint32) bool {
 
 // roomForBlocks says whether there is room to move the first blocks of a segment, and so many bytes of pages.
 func (c core) roomForBlocks(pages int64) bool {
-	return c.fitsMoves(movesLeast, int(pages)+c.opening(streamCold))
+	return c.fitsMoves(movesLeast, int(pages)+c.opening(c.rests[streamCold].Load()))
 }

@@ -68,7 +68,8 @@
 //
 //	cleaner.go victims.go stall.go  when to clean, and which segments; deciding that the pool is full
 //	emptying.go mover.go         moving all live data out of a segment
-//	segmentread.go               reading a segment, around its bad sectors
+//	crew.go heads.go             more movers, which keep all capacity disks busy
+//	segmentread.go unread.go     reading a segment, around its bad sectors; trying again later
 //	cold.go recompress.go        compressing cold blocks anew, eight at a time
 //	tier.go drain.go             blocks that move between classes of devices, or leave a device
 //	trim.go                      freeing the blocks behind new ends, and of deleted volumes and snapshots
@@ -93,10 +94,10 @@
 // The goroutines that read ahead and that write the flash cache only read the store. The
 // goroutine that merges duplicates also only reads it, and makes each change by a task.
 //
-// Lock order: disks.Membership.changing, committing role, logWriter.turn, flusher.turn, flusher.mu, queue.mu,
-// disks.Superblocks.mu, state.mu, then without order among them the shards of pins, checkpointer.mu, the index and the
-// cache. Across I/O only the role, the turns and the two locks of package disks are held; logWriter.turn means "one
-// commit in flight".
+// Lock order: mover.turn, a head or moving.posting, disks.Membership.changing, committing role, logWriter.turn,
+// flusher.turn, flusher.mu, queue.mu, disks.Superblocks.mu, state.mu, then without order among them the shards of pins,
+// checkpointer.mu, the index and the cache. Across I/O only the role, the turns, the locks of movers and the two locks
+// of package disks are held; logWriter.turn means "one commit in flight".
 //
 // state.mu guards pages, directory, segments and volumes. It is held while a request walks
 // them, never for I/O: a walk that misses a page releases the lock, reads the page, and

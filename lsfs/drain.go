@@ -11,7 +11,7 @@ type drainer struct {
 	core  drainStore
 	disks *disks.Membership
 	segs  *disks.Segments
-	mover *mover
+	crew  *crew
 }
 
 // drainStore is what draining needs of the store.
@@ -47,12 +47,12 @@ func (d *drainer) from(m *disks.Disk, lost bool) bool {
 		if l.bytes < left.live+l.dirty+4*int64(d.segs.Bytes) {
 			return false // the cleaner makes room first, and comes back
 		}
-		d.mover.empty(left.victim, toClean)
+		d.crew.first.empty(left.victim, toClean)
 		return true
 	case left.log:
 		return d.core.turnTheLog() == nil && d.core.checkpoint() == nil
 	case left.cold:
-		d.mover.leaveDevice(m)
+		d.crew.leaveDevice(m)
 		return true
 	case left.pages:
 		return d.core.checkpoint() == nil // the checkpoint opens another segment
@@ -65,7 +65,7 @@ func (d *drainer) from(m *disks.Disk, lost bool) bool {
 		}
 		return d.segs.Idle() != before
 	case left.bad > 0:
-		d.mover.badFound.raise() // they may have had their one attempt before the drain began
+		d.crew.first.badFound.raise() // they may have had their one attempt before the drain began
 		return false
 	}
 	d.disks.Stuck(m, "")

@@ -1,7 +1,6 @@
 package lsfs
 
 import (
-	"cmp"
 	"errors"
 	"time"
 
@@ -16,42 +15,70 @@ import (
 func (c *mover) empty(n uint32, why purpose) {
 	c.turn.Lock()
 	defer c.turn.Unlock()
+	if c.begin(n, why) {
+		c.finish(n, why)
+	}
+}
+
+// route says where the blocks of a segment go, and in which form.
+type route struct {
+	capacity bool // to a capacity disk
+	squeeze  bool // they are compressed anew
+	unpacked bool // they have not been compressed anew so far
+}
+
+// routeOf returns the route of a sealed segment. The caller has Store.mu.
+func routeOf(segs *disks.Segments, n uint32, why purpose, l levels) (r route) {
+	from := segs.At(n).Stream()
+	r.capacity = why == toDemote || why == toMakeWay ||
+		segs.ActiveOf(disks.Flash) > 0 && segs.ClassOf(n) == disks.Capacity
+	r.squeeze = !l.low() && why != toKeepUp && why != toMakeWay && (why == toPack || from >= streamCold || r.capacity)
+	r.unpacked = from < streamPacked
+	return r
+}
+
+// begin takes a segment for the mover, and returns whether that was possible. The caller has the turn, and keeps it
+// until finish has returned.
+func (c *mover) begin(n uint32, why purpose) (taken bool) {
+	l, seg := c.core.levels(), c.segs.At(n)
+	c.segs.Change(func() {
+		if taken = seg.State() == disks.SegmentSealed && !seg.Emptying(); !taken {
+			return // its disk may have left the pool since it was chosen
+		}
+		seg.SetEmptying(true)
+		c.segs.Hold(format.MakeAddr(n, 0))
+		c.route = routeOf(c.segs, n, why, l)
+		c.to = c.streamFor(seg.Stream(), c.capacity || c.helper, l.short(), why)
+		c.squeeze = c.squeeze || c.packing.eager
+	})
+	return taken
+}
+
+// finish empties the segment that begin has taken.
+func (c *mover) finish(n uint32, why purpose) {
 	if c.buf == nil {
 		c.buf = device.AlignedBuffer(int(c.segs.Bytes))
 		c.stage = device.AlignedBuffer(int(min(cleanStage, c.segs.Bytes)))
 	}
-	l, sealed := c.core.levels(), false
-	at, seg := format.MakeAddr(n, 0), c.segs.At(n)
-	c.segs.Inspect(func() {
-		if sealed = seg.State() == disks.SegmentSealed; !sealed {
-			return // its disk may have left the pool since it was chosen
-		}
-		capacity := why == toDemote || c.segs.ActiveOf(disks.Flash) > 0 && c.segs.ClassOf(n) == disks.Capacity
-		c.segs.Hold(at)
-		c.to = c.streamFor(seg.Stream(), capacity, l.short(), why)
-		c.squeeze = c.packing.eager ||
-			!l.low() && why != toKeepUp && (why == toPack || seg.Stream() >= streamCold || capacity)
+	seg := c.segs.At(n)
+	defer c.segs.Change(func() {
+		seg.SetEmptying(false)
+		c.segs.LetGo(format.MakeAddr(n, 0))
 	})
-	if !sealed {
-		return
-	}
 	_, done := c.core.checkpoints()
 	c.packing.grouping = c.packing.eager || c.packing.from.Load() <= done
 	c.flaws = flaws{}
 	began := time.Now()
 	err := c.read(n)
 	unread := err != nil
-	if unread {
-		c.unread = cmp.Or(c.unread, began.Add(unreadAgain)).Add(unreadShare * time.Since(began))
-	}
 	if err == nil && why == toPack && !c.worthPacking(n) {
 		c.segs.Change(func() { c.segs.Label(n, streamPacked) })
-		c.segs.LetGo(at)
 		return
 	}
 	if err == nil {
 		err = c.contents(n)
 	}
+	c.releaseHead()
 	clear(c.moves)
 	clear(c.placed)
 	c.moves, c.placed, c.filled = c.moves[:0], c.placed[:0], 0
@@ -59,7 +86,6 @@ func (c *mover) empty(n uint32, why purpose) {
 	c.to.unflushed = c.to.unflushed[:0]
 	c.packing.buf = c.packing.buf[:0]
 	c.packing.group.reset()
-	c.segs.LetGo(at)
 	c.emptied()
 	cuts, _ := c.core.checkpoints()
 	left, failed := false, c.core.Failure() != nil
@@ -71,6 +97,9 @@ func (c *mover) empty(n uint32, why purpose) {
 			c.badFound.raise()
 		}
 	})
+	if unread {
+		c.unread.add(began)
+	}
 	if left {
 		c.reportLeft(n)
 	}
@@ -87,6 +116,8 @@ func (c *mover) empty(n uint32, why purpose) {
 // So were reads and writes of 128 KiB with pauses between them, here and in checkpoints. A host's write that meets one
 // waits less, but many more writes meet one: hosts with few writes under way lose up to an eighth of their rate.
 func (c *mover) read(n uint32) error {
+	c.takeHead(n)
+	defer c.releaseHead()
 	if damage, ok := readAround(c.segs, format.MakeAddr(n, 0), c.buf); !ok {
 		return c.core.report(damage)
 	}

@@ -20,7 +20,11 @@ const (
 	flashFree = 20
 	// flashEasy is the percentage of free flash above which blocks are promoted, and the log and metadata return from
 	// capacity. It is below flashFree: both may use a part of what is kept free, and demotion frees it again.
+	// With less, writes are throttled.
 	flashEasy = flashFree / 2
+	// flashHurry is the percentage below which demotion has fallen behind the writes, and has no time to compress
+	// blocks.
+	flashHurry = (flashFree + flashEasy) / 2
 	// promoteSlots is how many blocks are remembered that were read from capacity once.
 	promoteSlots = 1 << 12
 	// promoteQueue bounds the blocks that wait for their promotion. When it is full, further blocks are dropped; the

@@ -1,8 +1,9 @@
 package lsfs
 
 import (
-	"time"
+	"slices"
 
+	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/lsfs/format"
@@ -18,11 +19,8 @@ import (
 //	stage     collects the blocks of one write to a stream
 //	log       makes the write durable, then posts the moves as tasks (DURABLE)
 type mover struct {
-	core  moverStore
-	segs  *disks.Segments
-	news  news
-	pool  [16]byte
-	tasks int // moves of a task, which operations wait for
+	*moving
+	helper bool // of the crew: it writes only to capacity
 
 	// turn is held while a segment is chosen, and while it is emptied, I/O included: one at a time. Its holder owns the
 	// fields below.
@@ -38,10 +36,25 @@ type mover struct {
 	ahead  lookahead               // identities of the segment's blocks
 	found  format.Entry            // scratch
 	flaws  flaws                   // of the segment
-	unread time.Time               // when the unread segments are tried again; zero: there are none
 
-	squeeze bool // the segment's blocks are recompressed
+	head    *ioLock // that it has taken, or nil
+	route           // of the segment
 	packing recompressor
+}
+
+// moving is what all movers of a store share.
+type moving struct {
+	core  moverStore
+	segs  *disks.Segments
+	news  news
+	pool  [16]byte
+	tasks int // moves of a task, which operations wait for
+
+	// posting is held while a mover posts tasks. These come before operations, which so get their turn between two.
+	posting ioLock
+	heads   heads
+	unread  unread
+	packed  packingCounts
 
 	moved    func(kind uint8, bytes int) // called after each write of blocks to a stream
 	emptied  func()                      // called after each segment
@@ -67,10 +80,11 @@ type moverStore interface {
 type purpose uint8
 
 const (
-	toClean  purpose = iota // for the room
-	toKeepUp                // for the room, while hosts need the processors: blocks keep their form
-	toPack                  // to compress its blocks anew, whatever stream they come from
-	toDemote                // to move its blocks to capacity
+	toClean   purpose = iota // for the room
+	toKeepUp                 // for the room, while hosts need the processors: blocks keep their form
+	toPack                   // to compress its blocks anew, whatever stream they come from
+	toDemote                 // to move its blocks to capacity
+	toMakeWay                // the same, while the log runs out of flash: blocks keep their form
 )
 
 // smallPool is the number of segments below which moved blocks are not kept apart by how often they were moved.
@@ -163,6 +177,9 @@ func (c *mover) write() error {
 			return err
 		}
 		err := c.to.open()
+		if err != nil && c.helper {
+			return errNoRoom
+		}
 		if err != nil && c.to.kind == streamCapacity {
 			// No room there: the blocks stay on flash.
 			if c.to, err = &c.out[0], nil; c.to.spareBytes() < roundUp(payload+c.filled) {
@@ -192,10 +209,12 @@ func (c *mover) write() error {
 		format.PutMove(rec, i, m.stored())
 		m.data = nil
 	}
+	c.takeHead(c.to.segment)
 	if _, err := c.to.extend(c.stage, movesAt(len(c.moves))-format.CommitHeaderSize, payload,
 		off-payload); err != nil {
 		return err
 	}
+	c.leaveUnpacked()
 	c.to.ages += age * float64(c.filled)
 	c.to.bytes += float64(c.filled)
 	c.moved(c.to.kind, c.filled)
@@ -203,6 +222,15 @@ func (c *mover) write() error {
 	c.moves, c.filled = c.moves[:0], 0
 	c.packing.buf = c.packing.buf[:0]
 	return nil
+}
+
+// leaveUnpacked labels the open segment on capacity as cold if staged blocks have not been compressed anew. So they are
+// packed later (cold.go).
+func (c *mover) leaveUnpacked() {
+	if c.to.kind == streamCapacity && c.unpacked && !c.squeeze &&
+		slices.ContainsFunc(c.moves, func(m move) bool { return m.enc == dedup.S2 }) {
+		c.segs.Change(func() { c.segs.Label(c.to.segment, streamCold) })
+	}
 }
 
 // log flushes the blocks that were written, and then posts their moves as tasks.
@@ -214,6 +242,9 @@ func (c *mover) log() error {
 	if err := c.to.sync(); err != nil {
 		return err
 	}
+	c.releaseHead()
+	c.posting.Lock()
+	defer c.posting.Unlock()
 	for at := 0; at < len(c.placed); at += c.tasks {
 		if err := c.core.moveBlocks(c.placed[at:min(at+c.tasks, len(c.placed))]); err != nil {
 			return err

@@ -9,8 +9,8 @@ import (
 	"github.com/twinsan/twinsan/lsfs/format"
 )
 
-// outlet is the open segment of a stream beside the log. It belongs to one goroutine: the checkpoint's (pages) or the
-// cleaner's (cold ones).
+// outlet is the open segment of a stream beside the log. It belongs to one goroutine: the checkpoint's (pages) or a
+// mover's (cold ones).
 type outlet struct {
 	s          *state
 	room       *room
@@ -48,7 +48,15 @@ func (st *outlet) spareBytes() int {
 }
 
 // opening is the room in the pool that the next moves to the stream take.
-func (st *outlet) opening() int { return st.room.opening(st.kind) }
+func (st *outlet) opening() int { return st.room.opening(st.rest()) }
+
+// rest is the number of free bytes in the open segment.
+func (st *outlet) rest() int64 {
+	if st.segment == format.NoSegment {
+		return 0
+	}
+	return int64(st.s.segs.Bytes - st.offset)
+}
 
 // open takes a new segment and seals the one before. All live bytes of that one must be counted by now: a sealed
 // segment without live bytes is freed. The error is ErrNoSpace if no segment is free.
@@ -64,7 +72,7 @@ func (st *outlet) open() error {
 	}
 	st.seal()
 	s.segs.Open(n, st.kind)
-	st.room.rests[st.kind].Store(int64(s.segs.Bytes))
+	st.room.rests[st.kind].Add(int64(s.segs.Bytes))
 	st.segment, st.offset, st.generation = n, 0, binary.LittleEndian.Uint64(gen[:])
 	st.ages, st.bytes = 0, 0
 	return nil
@@ -103,7 +111,7 @@ func (st *outlet) seal() {
 		written = uint64(st.ages / st.bytes)
 	}
 	s.segs.Seal(st.segment, written)
-	st.room.rests[st.kind].Store(0)
+	st.room.rests[st.kind].Add(-st.rest())
 	st.segment = format.NoSegment
 }
 

@@ -29,9 +29,9 @@ type wait struct {
 }
 
 // Pending returns what hosts wait for now: a write or flush of the log, a read of metadata, a read of their own, or,
-// while operations wait for a checkpoint or for room, any operation of a device. It returns the path of the device, and
-// a number that changes when the device has answered. The path is empty if hosts wait for no device. If successive
-// calls return the same number again and again, the device hangs. Only one goroutine calls Pending.
+// while operations wait for a checkpoint or for room, also on flash, any operation of a device. It returns the path of
+// the device, and a number that changes when the device has answered. The path is empty if hosts wait for no device. If
+// successive calls return the same number again and again, the device hangs. Only one goroutine calls Pending.
 func (s *Store) Pending() (path string, number uint64) {
 	before := s.waits
 	s.waits = s.waitsNow()
@@ -53,7 +53,7 @@ func (s *Store) waitsNow() (list []wait) {
 	if d, number := s.pg.Awaited(); d != nil {
 		list = append(list, wait{d.Path(), ^number}) // no operation of the log has this number
 	}
-	starved, small, large := s.starved(), s.smallReaders.stuck(), s.largeReaders.stuck()
+	starved, small, large := s.starved() || s.flashShort(), s.smallReaders.stuck(), s.largeReaders.stuck()
 	for _, d := range s.segs.Disks() {
 		if yes, number := d.Pending(); yes && (starved || s.ckpt.awaited.Load()) {
 			list = append(list, wait{d.Path(), number})

@@ -31,6 +31,11 @@ type recompressor struct {
 	opened opened         // the group that is being taken apart
 	from   *atomic.Uint64 // see checkpointer.groups
 
+	*packingCounts
+}
+
+// packingCounts count the work of all recompressors of a store.
+type packingCounts struct {
 	blocks atomic.Int64 // blocks stored in a shorter form
 	won    atomic.Int64 // bytes saved by that
 	groups atomic.Int64 // groups made

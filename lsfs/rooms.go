@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/twinsan/twinsan/lsfs/catalogue"
+	"github.com/twinsan/twinsan/lsfs/disks"
 )
 
 // rooms holds all parts above the core. No other type knows both the store and these parts: rooms creates, starts and
@@ -36,6 +37,7 @@ func (s *Store) rooms() *rooms { return s.above.(*rooms) }
 // furnish makes the rooms of a store that is being opened.
 func (r *rooms) furnish(s *Store, c *Config) {
 	r.furnishScrub(s, c)
+	r.furnishMovers(s, c)
 	r.furnishCleaner(s, c)
 	r.furnishMerger(s, c)
 	r.refetcher = refetcher{repairer: r.repairer(s), store: core{s}, members: s.members, segs: s.segs, news: s.news,
@@ -81,31 +83,39 @@ func (r *rooms) furnishScrub(s *Store, c *Config) {
 	k.retry = func(ctx context.Context) { b.retry(ctx, inside.lostNow()) }
 }
 
-func (r *rooms) furnishCleaner(s *Store, c *Config) {
-	inside, k := core{s}, &r.cleaner
-	k.mover = mover{core: inside, segs: s.segs, news: s.news, pool: s.id, tasks: c.portions.moves,
-		badFound: make(signal, 1)}
-	k.packing.from, k.packing.put, k.packing.news = &s.ckpt.groups, k.put, s.news
-	k.moved = func(kind uint8, bytes int) {
+func (r *rooms) furnishMovers(s *Store, c *Config) {
+	all := &moving{core: core{s}, segs: s.segs, news: s.news, pool: s.id, tasks: c.portions.moves,
+		badFound: make(signal, 1), heads: heads{locks: map[*disks.Disk]*ioLock{}}}
+	all.moved = func(kind uint8, bytes int) {
 		s.stats.cleaner.bytes.Add(int64(bytes))
 		if kind == streamCapacity {
 			r.tiers.demoted.Add(int64(bytes))
 		}
 	}
-	k.emptied = func() { s.stats.cleaner.segments.Add(1) }
-	for i := range k.out {
-		k.out[i].init(&s.room, &s.log, min(streamCold+uint8(i), streamCapacity))
+	all.emptied = func() { s.stats.cleaner.segments.Add(1) }
+	w := &r.cleaner.crew
+	w.first, w.idle = &r.cleaner.mover, make(chan *mover, helpersMax)
+	for _, m := range w.movers() {
+		m.moving, m.helper = all, m != w.first
+		m.packing = recompressor{from: &s.ckpt.groups, put: m.put, news: s.news, packingCounts: &all.packed}
+		for i := range m.out {
+			m.out[i].init(&s.room, &s.log, streamCold+uint8(i))
+		}
 	}
+}
+
+func (r *rooms) furnishCleaner(s *Store, c *Config) {
+	inside, k := core{s}, &r.cleaner
 	k.store, k.doubts, k.shortage, k.garbageMax = inside, &s.doubts, &s.shortage, int64(c.GarbageMax)
 	k.victims = victims{store: inside, segs: s.segs}
 	k.halt = make(chan struct{})
 	cold := &r.coldness
 	cold.core, cold.segs, cold.mover, cold.after, cold.now = inside, s.segs, &k.mover, c.ColdAfter, c.Now
 	t := &r.tiers
-	t.core, t.segs, t.heat, t.mover = inside, s.segs, &s.heat, &k.mover
-	r.drainer = drainer{core: inside, disks: s.members, segs: s.segs, mover: &k.mover}
-	k.urgent = []func() bool{r.drainer.step, t.step}
-	k.timed = []func(){inside.salvageStep, func() { cold.step(k.may) }}
+	t.core, t.segs, t.heat, t.crew, t.span = inside, s.segs, &s.heat, &k.crew, &s.flashSpan
+	r.drainer = drainer{core: inside, disks: s.members, segs: s.segs, crew: &k.crew}
+	k.demote, k.urgent = t.demote, []func() bool{r.drainer.step, t.step}
+	k.timed = []func(){inside.salvageStep, t.cool, func() { cold.step(k.may) }}
 }
 
 func (r *rooms) furnishMerger(s *Store, c *Config) {

@@ -23,7 +23,7 @@ const (
 	streamCapacity = streamCold + coldStreams
 )
 
-// rests are the free bytes in the open segment of each stream beside the log.
+// rests are the free bytes in the open segments of each stream beside the log.
 type rests [streamCapacity + 1]atomic.Int64
 
 func (r *rests) sum() (bytes int64) {

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/lsfs/format"
 	"github.com/twinsan/twinsan/lsfs/pages"
 )
@@ -40,6 +41,8 @@ const (
 	throttleLeast = time.Millisecond
 	// throttleMost bounds the wait of one batch, and so what throttling adds to an operation.
 	throttleMost = 20 * time.Millisecond
+	// flashMost is the bound for flashDebt: the largest batch then goes at 40 MiB/s, slower than any capacity disk.
+	flashMost = 100 * time.Millisecond
 	// costFirst is the cost before anything was measured: 200 MB/s. costMost is 4 MB/s.
 	costFirst, costMost = 5 * 1024, 256 * 1024
 )
@@ -61,12 +64,13 @@ type room struct {
 	rests     rests         // the same for the other streams
 	stats     *counters
 
-	throttle throttle
-	shortage shortage
-	usable   atomic.Int64 // bytes of the pool that data may take; changes with the devices in use
-	garbage  int          // Config.GarbageMax
-	slack    int64        // charges may exceed usable by so many bytes
-	waiting  atomic.Int64 // stored bytes of queued operations
+	throttle  throttle
+	shortage  shortage
+	flashSpan atomic.Int32 // with fewer free segments on flash, operations wait for demotion; set by tiers
+	usable    atomic.Int64 // bytes of the pool that data may take; changes with the devices in use
+	garbage   int          // Config.GarbageMax
+	slack     int64        // charges may exceed usable by so many bytes
+	waiting   atomic.Int64 // stored bytes of queued operations
 
 	// Dirty pages at which a checkpoint begins (see laden), and at which operations wait for it.
 	dirtySoft, dirtyLate, dirtyHard int64
@@ -222,10 +226,10 @@ func (r *room) fitsMoves(blocks, bytes int) bool {
 		moveSegments*int64(r.state.segs.Bytes) <= r.writable()
 }
 
-// opening is the room that the next moves to a stream take: none if its open segment has room for the write that is
-// staged and for one more, else a segment.
-func (r *room) opening(stream uint8) int {
-	if r.rests[stream].Load() >= 2*cleanStage {
+// opening is the room that the next moves to a stream take: none if the rest of its open segment suffices for the write
+// that is staged and for one more, else a segment.
+func (r *room) opening(rest int64) int {
+	if rest >= 2*cleanStage {
 		return 0
 	}
 	return int(r.state.segs.Bytes)
@@ -279,15 +283,32 @@ func (r *room) charge(n int64, pages int64) {
 			max(r.dirtyHard-dirty, (r.dirtyHard-start)/64))
 		p.debt += time.Duration(owed)
 	}
-	if p.debt < throttleLeast {
+	flash := r.flashDebt(n)
+	if p.debt += flash; p.debt < throttleLeast {
 		p.debt -= p.debt / 8 // a debt too small to wait for fades
 		return
 	}
-	wait := min(p.debt, throttleMost)
+	wait := min(p.debt, max(throttleMost, flash))
 	p.debt = 0
 	r.stats.throttledNanos.Add(int64(wait))
 	p.until.Store(int64(time.Since(p.started) + wait))
 	p.timer.Reset(wait)
+}
+
+// flashShort says whether operations are throttled until demotion has made room on flash.
+func (r *room) flashShort() bool {
+	return r.state.segs.FreeOf(disks.Flash) < r.flashSpan.Load() && !r.state.doubts.low.Load()
+}
+
+// flashDebt is the waiting time that n bytes of log owe to demotion. Without it the log would go on to a capacity disk,
+// where each commit takes a turn of the disk and keeps demotion from writing in order. The last quarter of the
+// span is kept for the pages of checkpoints.
+func (r *room) flashDebt(n int64) time.Duration {
+	if !r.flashShort() {
+		return 0
+	}
+	span, free := float64(max(r.flashSpan.Load(), 1)), float64(r.state.segs.FreeOf(disks.Flash))
+	return min(time.Duration(costFirst/1024*float64(n)*max(span-free, 0)/max(free-span/4, span/64)), flashMost)
 }
 
 // gave notes that segments became free, and updates the cost of a byte.
@@ -323,7 +344,7 @@ func (r *room) nextSegment(from uint32, seq uint64, to uint32) (after uint32, er
 		s.segs.Seal(from, seq)
 	}
 	s.segs.Open(to, streamLog)
-	if r.low() {
+	if r.low() || s.segs.Tiered() {
 		r.shortage.raise()
 	}
 	return after, nil

@@ -16,16 +16,17 @@ import (
 // were neither written nor read for longest. A block that is read from capacity again and again is stored anew in the
 // log, on flash.
 //
-// If flash is full all the same, the log and metadata go to capacity, and come back as soon as there is room
-// (bringBack).
+// Writes that are faster than demotion are throttled (flashDebt). If flash is full all the same, the log and metadata
+// go to capacity, and come back as soon as there is room (bringBack).
 //
 // Blocks go to capacity through a stream of their own (stream.go). So a capacity device gets large sequential writes,
 // and its flush holds up no operation. tiers belongs to the cleaner's goroutine.
 type tiers struct {
-	core  tierStore
-	segs  *disks.Segments
-	heat  *heat
-	mover *mover
+	core tierStore
+	segs *disks.Segments
+	heat *heat
+	crew *crew
+	span *atomic.Int32 // room.flashSpan
 
 	ticks int
 	again uint64 // checkpoint after which to look for strays again
@@ -38,7 +39,7 @@ type tiers struct {
 // tierStore is what moving between classes needs of the store.
 type tierStore interface {
 	checkpoints() (cuts, done uint64)
-	checkpoint() error
+	askCheckpoint()
 	noteChange()
 	roomToClean(n uint32) bool
 	turnTheLog() error
@@ -51,8 +52,10 @@ type tierStore interface {
 const (
 	// promoteBatch is the most blocks that one step promotes, with one commit.
 	promoteBatch = 240
-	// coolTicks is the number of steps after which the heat of segments is halved.
+	// coolTicks is the number of ticks after which the heat of segments is halved.
 	coolTicks = 300
+	// capacityKept is the number of free segments on capacity that demotion leaves to the cleaner.
+	capacityKept = 2
 )
 
 func (t *tiers) close() {
@@ -60,35 +63,55 @@ func (t *tiers) close() {
 	t.buf = nil
 }
 
-// step does the next piece of work between the classes. It returns whether there is more to do at once.
-func (t *tiers) step() bool {
-	if !t.segs.Tiered() || t.core.Failure() != nil {
-		return false
-	}
-	all := int(t.segs.ActiveOf(disks.Flash))
-	free := int(t.segs.FreeOf(disks.Flash))
-	if t.ticks++; t.ticks%coolTicks == 0 {
+// cool runs at each tick of the cleaner.
+func (t *tiers) cool() {
+	if t.ticks++; t.ticks%coolTicks == 0 && t.segs.Tiered() {
 		t.segs.Cool()
 	}
-	if all*flashEasy/100 < free && len(t.heat.wanted) > 0 {
-		return t.promote()
+}
+
+// ofFlash is a percentage of the segments on flash.
+func (t *tiers) ofFlash(percent int32) int32 {
+	return int32(int64(t.segs.ActiveOf(disks.Flash)) * int64(percent) / 100)
+}
+
+// step does the next piece of work between the classes. It returns whether there is more to do at once.
+func (t *tiers) step() bool {
+	more, free := t.demote(), t.segs.FreeOf(disks.Flash)
+	if !t.segs.Tiered() || free <= t.ofFlash(flashEasy) || more && free < t.ofFlash(flashHurry) {
+		return more
 	}
-	if all*flashEasy/100 < free && t.bringBack() {
-		return true
-	}
-	if all*flashFree/100 <= free {
+	return len(t.heat.wanted) > 0 && t.promote() || t.bringBack() || more
+}
+
+// demote empties a segment to capacity if the flash needs room, and returns whether it did. It waits for no checkpoint:
+// the capacity disks would be idle meanwhile.
+func (t *tiers) demote() bool {
+	free, easy := t.segs.FreeOf(disks.Flash), t.ofFlash(flashEasy)
+	if !t.segs.Tiered() {
+		t.span.Store(0)
 		return false
 	}
-	victim, waiting := t.coldest()
+	if t.ofFlash(flashFree) <= free {
+		t.span.Store(easy)
+		return false
+	}
+	victim, f := t.coldest()
+	room := max(t.segs.FreeOf(disks.Capacity)-capacityKept, 0)
+	soon := free + f.waiting + f.emptying
+	// Writes wait only for room that demotion can make.
+	t.span.Store(min(easy, (soon+min(f.movable, room))/2))
+	more := soon < t.ofFlash(flashFree) && victim != format.NoSegment && room > 0
+	if free <= easy && f.waiting > 0 && (!more || free <= f.waiting) {
+		t.core.askCheckpoint()
+	}
 	switch {
-	case free <= all*flashEasy/100 && waiting > 0:
-		// Emptied segments become free only after checkpoints.
-		return t.core.checkpoint() == nil
-	case all*flashFree/100 <= free+waiting || victim == format.NoSegment || t.segs.FreeOf(disks.Capacity) <= 2:
-		return false
+	case more && (soon < t.ofFlash(flashHurry) || free < easy):
+		t.crew.empty(victim, toMakeWay)
+	case more:
+		t.crew.empty(victim, toDemote)
 	}
-	t.mover.empty(victim, toDemote)
-	return true
+	return more
 }
 
 // bringBack does the next piece of work to bring the log and metadata back from capacity, where they went while flash
@@ -102,7 +125,7 @@ func (t *tiers) bringBack() bool {
 	victim, log, later := t.strays(done)
 	switch {
 	case victim != format.NoSegment && t.core.roomToClean(victim):
-		t.mover.empty(victim, toClean)
+		t.crew.first.empty(victim, toClean)
 		t.core.noteChange()
 	case log:
 		if t.core.turnTheLog() != nil {
@@ -141,10 +164,16 @@ func (t *tiers) strays(done uint64) (victim uint32, log, later bool) {
 	return format.NoSegment, log, later
 }
 
+// flashCounts count the sealed segments on flash that can become free.
+type flashCounts struct {
+	movable  int32 // by demotion
+	emptying int32 // a mover has them
+	waiting  int32 // by checkpoints alone
+}
+
 // coldest returns the sealed segment on flash whose blocks were read least, and of several such the oldest. A segment
-// that is less than a quarter full comes before these, the emptiest first. waiting counts the segments that
-// checkpoints alone will free.
-func (t *tiers) coldest() (victim uint32, waiting int) {
+// that is less than a quarter full comes before these, the emptiest first.
+func (t *tiers) coldest() (victim uint32, f flashCounts) {
 	_, done := t.core.checkpoints()
 	victim = format.NoSegment
 	var least, oldest uint64
@@ -154,15 +183,19 @@ func (t *tiers) coldest() (victim uint32, waiting int) {
 		used := seg.Used()
 		switch {
 		case seg.Returning(), seg.State() == disks.SegmentSealed && seg.Cleaned(done):
-			waiting++
+			f.waiting++
 			return
-		case seg.State() != disks.SegmentSealed || seg.Bad() || fewest < quarter && fewest <= used:
+		case seg.Emptying():
+			f.emptying++
 			return
-		case used < fewest:
+		case !seg.Cleanable(done) || seg.Live() == 0 && quarter <= used: // pages belong on flash
+			return
+		}
+		if f.movable++; used < fewest {
 			victim, fewest = n, used
+		}
+		if fewest < quarter {
 			return
-		case seg.Live() == 0:
-			return // only pages, which belong on flash
 		}
 		heat := uint64(bits.Len32(seg.Heat()))
 		if victim == format.NoSegment || heat < least || heat == least && seg.Written() < oldest {
@@ -179,7 +212,7 @@ func (t *tiers) coldest() (victim uint32, waiting int) {
 			}
 		}
 	}
-	return victim, waiting
+	return victim, f
 }
 
 // promote stores blocks that are often read from capacity again in the log.

@@ -13,19 +13,21 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// newTiers is a pool with a small flash and a large capacity device.
-func newTiers(tb testing.TB, flash, capacity int64) *rig {
+// newTiers is a pool with a small flash device and large capacity devices.
+func newTiers(tb testing.TB, flash int64, capacity ...int64) *rig {
 	tb.Helper()
 	r := &rig{tb: tb, disks: map[string]*devicetest.Disk{}}
-	for i, n := range []int64{flash, capacity} {
-		name := []string{"flash", "capacity"}[i]
+	var classes []disks.Class
+	for i, n := range append([]int64{flash}, capacity...) {
+		name := []string{"flash", "capacity", "second", "third", "fourth"}[i]
+		classes = append(classes, min(disks.Class(i), disks.Capacity))
 		r.names = append(r.names, name)
 		r.disks[name] = devicetest.New(uint64(i)+1, n)
 		r.disks[name].SetPath(name)
 	}
 	r.configure()
 	err := Format(context.Background(), FormatConfig{
-		Pool: [16]byte{7}, Key: testKey, Devices: r.names, Classes: []disks.Class{disks.Flash, disks.Capacity},
+		Pool: [16]byte{7}, Key: testKey, Devices: r.names, Classes: classes,
 		SegmentBytes: format.SegmentMin, OpenDevice: r.open,
 	})
 	if err != nil {

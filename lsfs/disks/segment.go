@@ -33,18 +33,19 @@ func (s SegmentState) String() string {
 
 // Segment is one unit of allocation and cleaning. The store's lock guards it, except readers and heat.
 type Segment struct {
-	state   SegmentState
-	bad     bool   // its live data cannot be moved: the cleaner leaves it alone
-	unread  bool   // bad because a read failed: the cleaner tries again
-	owed    owed   // while free: its discard
-	live    uint32 // bytes of blocks that are in use
-	pages   uint32 // bytes of pages that the newest checkpoint names
-	stream  uint8  // what wrote it; the store gives these numbers a meaning
-	written uint64 // mean age of its contents, as the sequence of a commit
-	cut     uint64 // number of the checkpoint at whose cut it entered quarantine
-	leaves  uint64 // once cleaned: number of the checkpoint that stores its pages elsewhere
-	readers atomic.Int32
-	heat    atomic.Uint32 // reads from the disk; halved now and then, see Cool
+	state    SegmentState
+	bad      bool   // its live data cannot be moved: the cleaner leaves it alone
+	unread   bool   // bad because a read failed: the cleaner tries again
+	owed     owed   // while free: its discard
+	live     uint32 // bytes of blocks that are in use
+	pages    uint32 // bytes of pages that the newest checkpoint names
+	stream   uint8  // what wrote it; the store gives these numbers a meaning
+	emptying bool   // a mover has taken it
+	written  uint64 // mean age of its contents, as the sequence of a commit
+	cut      uint64 // number of the checkpoint at whose cut it entered quarantine
+	leaves   uint64 // once cleaned: number of the checkpoint that stores its pages elsewhere
+	readers  atomic.Int32
+	heat     atomic.Uint32 // reads from the disk; halved now and then, see Cool
 }
 
 // State returns the state of the segment.
@@ -89,8 +90,14 @@ func (seg *Segment) Cleaned(done uint64) bool { return done < seg.leaves }
 
 // Cleanable says whether cleaning the segment can free anything, when checkpoint done is the newest durable one.
 func (seg *Segment) Cleanable(done uint64) bool {
-	return seg.state == SegmentSealed && !seg.bad && seg.Used() != 0 && !seg.Cleaned(done)
+	return seg.state == SegmentSealed && !seg.bad && seg.Used() != 0 && !seg.Cleaned(done) && !seg.emptying
 }
+
+// Emptying says that the live data is being moved out of the segment.
+func (seg *Segment) Emptying() bool { return seg.emptying }
+
+// SetEmptying sets the result of Emptying.
+func (seg *Segment) SetEmptying(emptying bool) { seg.emptying = emptying }
 
 // Clean notes that all was moved out of the segment that could be moved. Checkpoint leaves stores its pages elsewhere.
 func (seg *Segment) Clean(leaves uint64) { seg.leaves = leaves }

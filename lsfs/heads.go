@@ -1,0 +1,40 @@
+package lsfs
+
+import (
+	"sync"
+
+	"github.com/twinsan/twinsan/lsfs/disks"
+)
+
+// heads lets one helper of the crew at a time use a rotating disk. Two would make the disk seek after each MiB, which
+// takes longer than the MiB itself. Reads of hosts, checkpoints and the first mover do not wait for a head.
+type heads struct {
+	mu    sync.Mutex
+	locks map[*disks.Disk]*ioLock
+}
+
+// of returns the lock of a disk's head.
+func (h *heads) of(d *disks.Disk) *ioLock {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.locks[d] == nil {
+		h.locks[d] = new(ioLock)
+	}
+	return h.locks[d]
+}
+
+// takeHead waits until a helper may read or write a segment. It has one head at most, so no two wait for each other.
+func (c *mover) takeHead(segment uint32) {
+	if d := c.segs.DiskOf(segment); c.helper && c.head == nil && d.Class == disks.Capacity {
+		c.head = c.heads.of(d)
+		c.head.Lock()
+	}
+}
+
+// releaseHead ends takeHead, if that took a head.
+func (c *mover) releaseHead() {
+	if c.head != nil {
+		c.head.Unlock()
+		c.head = nil
+	}
+}
