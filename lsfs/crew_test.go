@@ -75,6 +75,15 @@ func withBlocks(s *Store, class disks.Class) (list []uint32) {
 	return list
 }
 
+// leaveFree takes the free segments of a class, except some.
+func leaveFree(s *Store, class disks.Class, left int32) {
+	s.segs.Change(func() {
+		for s.segs.FreeOf(class) > left {
+			s.segs.TakeOf(class)
+		}
+	})
+}
+
 // emptyByCrew empties segments while the cleaner has no reason to use the crew itself.
 func emptyByCrew(s *Store, list []uint32, why purpose) {
 	w := &s.rooms().cleaner.crew
@@ -82,76 +91,6 @@ func emptyByCrew(s *Store, list []uint32, why purpose) {
 		w.empty(n, why)
 	}
 	w.wait()
-}
-
-// TestWritesOutlastFlash: hosts that write faster than capacity get the rate of several disks, and the log stays on
-// flash.
-func TestWritesOutlastFlash(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s, seen := startSpindles(t)
-		const blocks = 24_000
-		began := time.Now()
-		v, _ := poured(t, s, blocks)
-		demoted, st := s.rooms().tiers.demoted.Load(), s.Stats()
-		if rate := float64(demoted) / time.Since(began).Seconds() / spindleRate; rate < 2 {
-			t.Errorf("four disks took blocks at %.1f times the rate of one", rate)
-		}
-		if n := seen.logged.Load(); n > 0 || st.SegmentsCleaned < 2*st.Checkpoints {
-			t.Errorf("%d commits went to capacity; %d checkpoints for %d segments", n, st.Checkpoints,
-				st.SegmentsCleaned)
-		}
-		mustRead(t, v, blocks, noise)
-		mustCheck(t, s)
-		mustClose(t, s)
-	})
-}
-
-// TestDemotionBesideDrain: the flash gets room while a disk is drained, which may take days.
-func TestDemotionBesideDrain(t *testing.T) {
-	oneClient(t)
-	synctest.Test(t, func(t *testing.T) {
-		s, seen := startSpindles(t)
-		_, c := poured(t, s, 18_000)
-		mustCreate(t, s, 2, 1500)
-		time.Sleep(time.Second)
-		if err := s.DrainDevice(t.Context(), deviceAt(t, s, "second").ID); err != nil {
-			t.Fatal(err)
-		}
-		before := deviceAt(t, s, "flash").LiveBytes
-		for i := range 150 {
-			var data []byte
-			for k := range 10 {
-				data = append(data, noise(uint64(1<<20+10*i+k))...)
-			}
-			c.must(c.write(2, vol.Seq(i+1), vol.BlockNo(10*i), data))
-		}
-		until(t, "room on flash", func() bool { return deviceAt(t, s, "flash").LiveBytes < before+3<<20 })
-		if d := deviceAt(t, s, "second"); d.LiveBytes < d.DrainBytes/4 || seen.logged.Load() > 0 {
-			t.Errorf("demotion waited until %d of %d bytes were left; %d commits went to capacity", d.LiveBytes,
-				d.DrainBytes, seen.logged.Load())
-		}
-		mustClose(t, s)
-	})
-}
-
-// TestDemotionHangs: hosts that are throttled for a capacity disk wait for it, so that the node notices when it hangs.
-func TestDemotionHangs(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newTiers(t, 16<<20, 96<<20)
-		s := r.start()
-		mustCreate(t, s, 1, 1<<20)
-		synctest.Wait()
-		release, c := r.disks["capacity"].Hold(devicetest.Write), newClient(t, s)
-		for n := uint64(1); s.segs.FreeOf(disks.Flash) > 3; n++ {
-			c.must(c.write(1, vol.Seq(n), vol.BlockNo(n), noise(n)))
-		}
-		synctest.Wait()
-		if path, _ := s.Pending(); path != "capacity" {
-			t.Errorf("hosts wait for %q", path)
-		}
-		release()
-		mustClose(t, s)
-	})
 }
 
 // TestCrewTakesTurns: helpers that clean capacity disks do not meet on one, and leave a disk that is taken out.
@@ -207,10 +146,7 @@ func TestCrewNeedsRoom(t *testing.T) {
 		h := w.helperFor(n, toMakeWay)
 		synctest.Wait()
 		s.rooms().cleaner.mu.Lock()
-		s.segs.Change(func() {
-			for s.segs.TakeOf(disks.Capacity) != format.NoSegment {
-			}
-		})
+		leaveFree(s, disks.Capacity, 0)
 		if w.helperFor(n, toMakeWay) != nil {
 			t.Error("a helper begins without room")
 		}
@@ -218,59 +154,6 @@ func TestCrewNeedsRoom(t *testing.T) {
 			t.Error("the helper has written to flash, or given the segment up")
 		}
 		s.rooms().cleaner.mu.Unlock()
-		mustClose(t, s)
-	})
-}
-
-// TestFullCapacityDelaysNobody: writes do not wait for a demotion that cannot be.
-func TestFullCapacityDelaysNobody(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newTiers(t, 48<<20, 8<<20).start()
-		tiers := &s.rooms().tiers
-		poured(t, s, 3000)
-		synctest.Wait()
-		s.rooms().cleaner.mu.Lock()
-		for class, left := range []int32{disks.Flash: 8, disks.Capacity: capacityKept} {
-			s.segs.Change(func() {
-				for s.segs.FreeOf(disks.Class(class)) > left {
-					s.segs.TakeOf(disks.Class(class))
-				}
-			})
-			possible := tiers.demote()
-			if wait := s.flashDebt(1 << 20); possible != (disks.Class(class) == disks.Flash) || possible != (wait > 0) {
-				t.Errorf("class %d is full: demotion is %v, and a MiB waits %v", class, possible, wait)
-			}
-		}
-		s.rooms().cleaner.mu.Unlock()
-		mustClose(t, s)
-	})
-}
-
-// TestHurriedBlocksArePackedLater: blocks that went to capacity as they were are compressed anew when they are cold,
-// also after a restart.
-func TestHurriedBlocksArePackedLater(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newTiers(t, 32<<20, 40<<20)
-		r.cfg.ScrubInterval, r.cfg.ColdAfter = -1, time.Minute
-		s := r.start()
-		const blocks = 1500
-		mustCreate(t, s, 1, blocks)
-		fill(newClient(t, s), 1, new(vol.Seq), blocks, prose)
-		stored := s.segs.Data()
-		if emptyByCrew(s, withBlocks(s, disks.Flash), toMakeWay); s.segs.Data() != stored {
-			t.Errorf("%d bytes became %d in a hurry", stored, s.segs.Data())
-		}
-		mustClose(t, s)
-		s = r.start()
-		if err := s.checkpoint(); err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(2 * r.cfg.ColdAfter)
-		if on := where(t, s.Volume(1), 0, blocks); stored*3/4 < s.segs.Data() || on[disks.Capacity] < blocks*3/4 {
-			t.Errorf("%d bytes became %d; blocks on each class: %v", stored, s.segs.Data(), on)
-		}
-		mustRead(t, s.Volume(1), blocks, prose)
-		mustCheck(t, s)
 		mustClose(t, s)
 	})
 }

@@ -71,7 +71,7 @@
 //	crew.go heads.go             more movers, which keep all capacity disks busy
 //	segmentread.go unread.go     reading a segment, around its bad sectors; trying again later
 //	cold.go recompress.go        compressing cold blocks anew, eight at a time
-//	tier.go drain.go             blocks that move between classes of devices, or leave a device
+//	tier.go flashscan.go drain.go  blocks that move between classes of devices, or leave a device
 //	trim.go                      freeing the blocks behind new ends, and of deleted volumes and snapshots
 //	background.go duplicates.go mergemark.go  merging blocks that are stored twice
 //	scrub.go scrubpass.go        passes that verify all that is stored, and repair it; their phases:

@@ -47,7 +47,7 @@ func (d *drainer) from(m *disks.Disk, lost bool) bool {
 		if l.bytes < left.live+l.dirty+4*int64(d.segs.Bytes) {
 			return false // the cleaner makes room first, and comes back
 		}
-		d.crew.first.empty(left.victim, toClean)
+		d.crew.empty(left.victim, toKeepUp) // the disk may be dying
 		return true
 	case left.log:
 		return d.core.turnTheLog() == nil && d.core.checkpoint() == nil

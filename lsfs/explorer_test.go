@@ -472,7 +472,7 @@ func (d *driver) checkpoint() error {
 // tier moves blocks from flash to capacity, or some of those that are there back.
 func (d *driver) tier() error {
 	s := d.s
-	if n, _ := s.rooms().tiers.coldest(); n != format.NoSegment && d.rng.IntN(3) > 0 {
+	if n := coldest(s); n != format.NoSegment && d.rng.IntN(3) > 0 {
 		d.helped(func() { s.rooms().cleaner.empty(n, toDemote) })
 		return s.Failure()
 	}

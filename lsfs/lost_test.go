@@ -44,7 +44,7 @@ func TestLostCapacity(t *testing.T) {
 	}
 	s.rooms().cleaner.mu.Lock() // the cleaner itself is idle: the pool is far from full
 	for range 20 {
-		if victim, _ := s.rooms().tiers.coldest(); victim != format.NoSegment {
+		if victim := coldest(s); victim != format.NoSegment {
 			s.rooms().cleaner.empty(victim, toDemote)
 		}
 	}

@@ -81,7 +81,7 @@ type purpose uint8
 
 const (
 	toClean   purpose = iota // for the room
-	toKeepUp                 // for the room, while hosts need the processors: blocks keep their form
+	toKeepUp                 // for the room, while hosts need the processors or a drain is to end: blocks keep their form
 	toPack                   // to compress its blocks anew, whatever stream they come from
 	toDemote                 // to move its blocks to capacity
 	toMakeWay                // the same, while the log runs out of flash: blocks keep their form

@@ -51,6 +51,7 @@ type repairStore interface {
 	cachedBlock(b BID, block []byte) bool
 	ReadFingerprint(ctx context.Context, fp *dedup.Fingerprint, buf []byte) (dedup.Block, error)
 	replaceDamaged(list ...intactCopy) error
+	flashDebt(n int64) time.Duration
 	yield(y *yielding, worked time.Duration, stop <-chan struct{})
 }
 
@@ -91,10 +92,12 @@ func (k *repairer) replace(ctx context.Context, list []repair) {
 // store stores the copies of a list with one commit. A block whose identity cannot be read makes that commit fail, so
 // store then tries each half.
 func (k *repairer) store(list []*repair) {
-	copies := make([]intactCopy, len(list))
+	copies, bytes := make([]intactCopy, len(list)), 0
 	for i, r := range list {
 		copies[i] = intactCopy{r.bid, r.e.Addr, r.copy}
+		bytes += len(r.copy.Data)
 	}
+	time.Sleep(k.core.flashDebt(int64(bytes))) // else repairs fill the flash, and only hosts are throttled for it
 	err := k.core.replaceDamaged(copies...)
 	if half := len(list) / 2; half > 0 && errors.As(err, new(*CorruptError)) {
 		k.store(list[:half])

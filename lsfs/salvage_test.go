@@ -757,7 +757,7 @@ func TestSalvageCapacity(t *testing.T) {
 	}
 	s.rooms().cleaner.mu.Lock()
 	for range 20 {
-		if victim, _ := s.rooms().tiers.coldest(); victim != format.NoSegment {
+		if victim := coldest(s); victim != format.NoSegment {
 			s.rooms().cleaner.empty(victim, toDemote)
 		}
 	}

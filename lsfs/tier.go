@@ -2,7 +2,6 @@ package lsfs
 
 import (
 	"context"
-	"math/bits"
 	"sync/atomic"
 
 	"github.com/twinsan/twinsan/dedup"
@@ -96,17 +95,20 @@ func (t *tiers) demote() bool {
 		t.span.Store(easy)
 		return false
 	}
-	victim, f := t.coldest()
+	_, done := t.core.checkpoints()
+	f := scanFlash(t.segs, done)
 	room := max(t.segs.FreeOf(disks.Capacity)-capacityKept, 0)
 	soon := free + f.waiting + f.emptying
 	// Writes wait only for room that demotion can make.
-	t.span.Store(min(easy, (soon+min(f.movable, room))/2))
+	t.span.Store(min(easy, (soon+min(int32(f.gain/int64(f.size)), room))/2))
+	behind := soon < t.ofFlash(flashHurry) || free < easy
+	victim := f.victim(behind)
 	more := soon < t.ofFlash(flashFree) && victim != format.NoSegment && room > 0
 	if free <= easy && f.waiting > 0 && (!more || free <= f.waiting) {
 		t.core.askCheckpoint()
 	}
 	switch {
-	case more && (soon < t.ofFlash(flashHurry) || free < easy):
+	case more && behind:
 		t.crew.empty(victim, toMakeWay)
 	case more:
 		t.crew.empty(victim, toDemote)
@@ -162,57 +164,6 @@ func (t *tiers) strays(done uint64) (victim uint32, log, later bool) {
 		}
 	}
 	return format.NoSegment, log, later
-}
-
-// flashCounts count the sealed segments on flash that can become free.
-type flashCounts struct {
-	movable  int32 // by demotion
-	emptying int32 // a mover has them
-	waiting  int32 // by checkpoints alone
-}
-
-// coldest returns the sealed segment on flash whose blocks were read least, and of several such the oldest. A segment
-// that is less than a quarter full comes before these, the emptiest first.
-func (t *tiers) coldest() (victim uint32, f flashCounts) {
-	_, done := t.core.checkpoints()
-	victim = format.NoSegment
-	var least, oldest uint64
-	quarter := t.segs.Bytes / 4
-	fewest := quarter
-	look := func(n uint32, seg *disks.Segment) {
-		used := seg.Used()
-		switch {
-		case seg.Returning(), seg.State() == disks.SegmentSealed && seg.Cleaned(done):
-			f.waiting++
-			return
-		case seg.Emptying():
-			f.emptying++
-			return
-		case !seg.Cleanable(done) || seg.Live() == 0 && quarter <= used: // pages belong on flash
-			return
-		}
-		if f.movable++; used < fewest {
-			victim, fewest = n, used
-		}
-		if fewest < quarter {
-			return
-		}
-		heat := uint64(bits.Len32(seg.Heat()))
-		if victim == format.NoSegment || heat < least || heat == least && seg.Written() < oldest {
-			victim, least, oldest = n, heat, seg.Written()
-		}
-	}
-	for _, d := range t.segs.Disks() {
-		if d.Class != disks.Flash {
-			continue
-		}
-		for n, seg := range t.segs.ScanDisk(d) {
-			if d.InUse() {
-				look(n, seg)
-			}
-		}
-	}
-	return victim, f
 }
 
 // promote stores blocks that are often read from capacity again in the log.

@@ -74,10 +74,17 @@ func forget(tb testing.TB, v *Volume, n int) {
 	v.s.letGo(rc)
 }
 
+// coldest returns the segment that demotion would empty next.
+func coldest(s *Store) uint32 {
+	_, done := s.ckpt.numbers()
+	f := scanFlash(s.segs, done)
+	return f.victim(false)
+}
+
 // demoteAll moves what stands in sealed segments of flash to capacity.
 func demoteAll(s *Store) {
 	s.rooms().cleaner.mu.Lock() // the cleaner itself is idle: the pool is far from full
-	for victim, _ := s.rooms().tiers.coldest(); victim != format.NoSegment; victim, _ = s.rooms().tiers.coldest() {
+	for victim := coldest(s); victim != format.NoSegment; victim = coldest(s) {
 		s.rooms().cleaner.empty(victim, toDemote)
 	}
 	s.rooms().cleaner.mu.Unlock()
@@ -235,7 +242,7 @@ func TestTiersCrash(t *testing.T) {
 	s.rooms().cleaner.mu.Lock() // the cleaner itself stands still: nothing is short
 	moments.start()
 	for i := range 6 {
-		if victim, _ := s.rooms().tiers.coldest(); victim != format.NoSegment {
+		if victim := coldest(s); victim != format.NoSegment {
 			s.rooms().cleaner.empty(victim, toDemote)
 		}
 		if i%2 == 1 {
@@ -263,7 +270,7 @@ func TestTiersCrash(t *testing.T) {
 		c.must(c.write(1, k+1, 7, pattern(77)))
 		// Segments are used again after what the crash left of them.
 		for range 3 {
-			if victim, _ := s.rooms().tiers.coldest(); victim != format.NoSegment && i%4 == 0 {
+			if victim := coldest(s); victim != format.NoSegment && i%4 == 0 {
 				s.rooms().cleaner.mu.Lock()
 				s.rooms().cleaner.empty(victim, toDemote)
 				s.rooms().cleaner.mu.Unlock()

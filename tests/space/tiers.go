@@ -99,7 +99,29 @@ func (t *tiered) textRows() error {
 	t.load = newLoad(&t.pool, 256)
 	t.load.fixed = someTexts()
 	t.write(t.inOrder, t.flashIsFull)
-	return t.row("in order, text", t.inOrder)
+	if err := t.row("in order, text", t.inOrder); err != nil {
+		return err
+	}
+	return t.drain()
+}
+
+// drain measures the stored bytes that leave a capacity disk while hosts are idle.
+func (t *tiered) drain() error {
+	if t.disks < 2 {
+		return nil
+	}
+	t.pace(t.rate<<20, rotation)
+	time.Sleep(t.length) // demotion catches up
+	if err := t.pool.DrainDevice(context.Background(), t.pool.Devices()[1].ID); err != nil {
+		return err
+	}
+	left := func() int64 { return t.pool.Devices()[1].LiveBytes }
+	began, before := time.Now(), left()
+	for time.Since(began) < t.length && before/4 < left() {
+		time.Sleep(rotation)
+	}
+	fmt.Printf("| none, and a disk is drained | %.0f | | | | | |\n", float64((before-left())>>20)/time.Since(began).Seconds())
+	return nil
 }
 
 // plainRows writes blocks that are stored whole. They are zeros, so that the files need no room for them.
