@@ -18,7 +18,7 @@ type cleaner struct {
 	shortage   *shortage
 	garbageMax int64 // percent of the pool
 
-	demote func() (more bool)   // keeps room for the log on flash
+	demote func() (more bool)   // keeps room for the log on flash, in turn with all other work
 	urgent []func() (more bool) // other work for the mover, done while enough segments are free
 	timed  []func()             // work that is done at each tick
 
@@ -79,9 +79,13 @@ func (c *cleaner) loop() {
 				c.demote()
 			}
 		}
+		if c.may() && c.demote() {
+			c.shortage.raise()
+		}
 		for _, f := range c.urgent {
 			if c.may() && f() {
 				c.shortage.raise()
+				break
 			}
 		}
 		if c.stopped() {
@@ -113,10 +117,10 @@ func (c *cleaner) step() bool {
 	if !l.short() || l.ops != c.stall.ops {
 		c.stall.begin(l.ops)
 	}
-	if !l.short() {
-		c.full(false)
-	} else {
+	if l.short() {
 		c.crew.wait() // else a round would end before its work
+	} else {
+		c.full(false)
 	}
 	if l.free >= l.goal() {
 		return false

@@ -113,6 +113,14 @@ func TestCrewTakesTurns(t *testing.T) {
 		}
 		mustTakeOut(t, s, s.segs.DiskOf(w.helpers[0].out[coldStreams].segment).ID)
 		mustRead(t, v, blocks, noise)
+		// Without data the helpers have no reason of their own to leave a disk.
+		if err := s.DeleteVolume(t.Context(), 1); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		for _, d := range s.Devices()[1:] {
+			mustTakeOut(t, s, d.ID)
+		}
 		mustCheck(t, s)
 		mustClose(t, s)
 	})
@@ -158,8 +166,35 @@ func TestCrewNeedsRoom(t *testing.T) {
 	})
 }
 
-// TestCrewCrash cuts the power at each write and flush, while helpers move blocks to and among capacity disks, a host
-// writes, and checkpoints free the emptied segments.
+// TestCrewInFullPool: a pool that is 95 % full is overwritten at random, and refuses nothing.
+func TestCrewInFullPool(t *testing.T) {
+	oneClient(t)
+	t.Parallel()
+	s := newTiers(t, 16<<20, 36<<20, 36<<20).start()
+	const run = 8
+	blocks := int(s.Room().Usable*95/100/(dedup.BlockSize+160)) / run * run
+	v, c := poured(t, s, blocks)
+	shift, rng, seq := make([]uint64, blocks/run), testRand(1), v.Meta().Durable.Seq
+	content := func(i uint64) []byte { return noise(shift[i/run]<<32 + i) }
+	for range 2 * len(shift) {
+		at := rng.IntN(len(shift))
+		shift[at]++
+		var data []byte
+		for i := range run {
+			data = append(data, content(uint64(at*run+i))...)
+		}
+		seq++
+		c.must(c.write(1, seq, vol.BlockNo(at*run), data))
+	}
+	mustRead(t, v, blocks, content)
+	mustCheck(t, s)
+	if mustClose(t, s); s.rooms().cleaner.crew.hired == 0 {
+		t.Error("no helper has worked")
+	}
+}
+
+// TestCrewCrash cuts the power at every second write or flush, while helpers move blocks to and among capacity disks, a
+// host writes, and checkpoints free the emptied segments.
 func TestCrewCrash(t *testing.T) {
 	t.Parallel()
 	r := newTiers(t, 16<<20, 40<<20, 40<<20)
@@ -169,7 +204,7 @@ func TestCrewCrash(t *testing.T) {
 	_, c := poured(t, s, blocks)
 	mustCreate(t, s, 2, 1)
 	var acked atomic.Uint64
-	moments, w := newRecorder(r, 1, 1, acked.Load), &s.rooms().cleaner.crew
+	moments, w := newRecorder(r, 1, 2, acked.Load), &s.rooms().cleaner.crew
 	moments.start()
 	for _, class := range []disks.Class{disks.Flash, disks.Capacity} {
 		for i, n := range withBlocks(s, class) {

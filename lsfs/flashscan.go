@@ -36,7 +36,8 @@ func scanFlash(segs *disks.Segments, done uint64) flashScan {
 				f.waiting++
 			case seg.Emptying():
 				f.emptying++
-			case seg.Cleanable(done) && (seg.Live() > 0 || seg.Used() <= f.size/4*3):
+			case seg.Live() == 0 && f.size/4*3 < seg.Pages(): // moving them would free too little
+			case seg.Cleanable(done):
 				f.consider(n, seg)
 			}
 		}
@@ -51,7 +52,8 @@ func (f *flashScan) consider(n uint32, seg *disks.Segment) {
 		f.emptiest, f.used = n, seg.Used()
 	}
 	heat := bits.Len32(seg.Heat())
-	if seg.Live() > 0 && (f.coldest == format.NoSegment || heat < f.heat || heat == f.heat && seg.Written() < f.written) {
+	colder := f.coldest == format.NoSegment || heat < f.heat || heat == f.heat && seg.Written() < f.written
+	if seg.Live() > 0 && colder {
 		f.coldest, f.heat, f.written = n, heat, seg.Written()
 	}
 }

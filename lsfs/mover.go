@@ -37,7 +37,7 @@ type mover struct {
 	found  format.Entry            // scratch
 	flaws  flaws                   // of the segment
 
-	head    *ioLock // that it has taken, or nil
+	head    *ioLock // see takeHead; nil: none
 	route           // of the segment
 	packing recompressor
 }
@@ -50,7 +50,7 @@ type moving struct {
 	pool  [16]byte
 	tasks int // moves of a task, which operations wait for
 
-	// posting is held while a mover posts tasks. These come before operations, which so get their turn between two.
+	// posting is held while a mover posts tasks. Tasks come before operations, so many at once would starve them.
 	posting ioLock
 	heads   heads
 	unread  unread
@@ -81,7 +81,7 @@ type purpose uint8
 
 const (
 	toClean   purpose = iota // for the room
-	toKeepUp                 // for the room, while hosts need the processors or a drain is to end: blocks keep their form
+	toKeepUp                 // for the room, while hosts are busy or for a drain: blocks keep their form
 	toPack                   // to compress its blocks anew, whatever stream they come from
 	toDemote                 // to move its blocks to capacity
 	toMakeWay                // the same, while the log runs out of flash: blocks keep their form
@@ -214,7 +214,7 @@ func (c *mover) write() error {
 		off-payload); err != nil {
 		return err
 	}
-	c.leaveUnpacked()
+	c.labelUnpacked()
 	c.to.ages += age * float64(c.filled)
 	c.to.bytes += float64(c.filled)
 	c.moved(c.to.kind, c.filled)
@@ -224,9 +224,9 @@ func (c *mover) write() error {
 	return nil
 }
 
-// leaveUnpacked labels the open segment on capacity as cold if staged blocks have not been compressed anew. So they are
+// labelUnpacked labels the open segment on capacity as cold if staged blocks have not been compressed anew. So they are
 // packed later (cold.go).
-func (c *mover) leaveUnpacked() {
+func (c *mover) labelUnpacked() {
 	if c.to.kind == streamCapacity && c.unpacked && !c.squeeze &&
 		slices.ContainsFunc(c.moves, func(m move) bool { return m.enc == dedup.S2 }) {
 		c.segs.Change(func() { c.segs.Label(c.to.segment, streamCold) })

@@ -39,7 +39,7 @@ const (
 	reserveSegments = 8
 	// throttleLeast is the shortest wait: a timer alone takes some 0.1 ms.
 	throttleLeast = time.Millisecond
-	// throttleMost bounds the wait of one batch, and so what throttling adds to an operation.
+	// throttleMost bounds the wait of one batch for the cleaner and for checkpoints.
 	throttleMost = 20 * time.Millisecond
 	// flashMost is the bound for flashDebt: the largest batch then goes at 40 MiB/s, slower than any capacity disk.
 	flashMost = 100 * time.Millisecond

@@ -27,10 +27,11 @@ type tiers struct {
 	crew *crew
 	span *atomic.Int32 // room.flashSpan
 
-	ticks int
-	again uint64 // checkpoint after which to look for strays again
-	moves []move
-	buf   []byte
+	hurried bool // the last demotion was behind the writes
+	ticks   int
+	again   uint64 // checkpoint after which to look for strays again
+	moves   []move
+	buf     []byte
 
 	demoted, promoted atomic.Int64 // bytes
 }
@@ -45,7 +46,6 @@ type tierStore interface {
 	readBlocks(ctx context.Context, list []BID, want func(e *format.Entry) bool,
 		use func(rc *readContext, l *located, stored []byte) error) (n int, err error)
 	moveBlocks(moves []move) error
-	health
 }
 
 const (
@@ -74,18 +74,21 @@ func (t *tiers) ofFlash(percent int32) int32 {
 	return int32(int64(t.segs.ActiveOf(disks.Flash)) * int64(percent) / 100)
 }
 
-// step does the next piece of work between the classes. It returns whether there is more to do at once.
+// step does the next piece of work that fills the flash. It returns whether there is more to do at once.
 func (t *tiers) step() bool {
-	more, free := t.demote(), t.segs.FreeOf(disks.Flash)
-	if !t.segs.Tiered() || free <= t.ofFlash(flashEasy) || more && free < t.ofFlash(flashHurry) {
-		return more
+	if !t.segs.Tiered() || t.hurried || t.segs.FreeOf(disks.Flash) <= t.ofFlash(flashEasy) {
+		return false
 	}
-	return len(t.heat.wanted) > 0 && t.promote() || t.bringBack() || more
+	if len(t.heat.wanted) > 0 {
+		return t.promote()
+	}
+	return t.bringBack()
 }
 
 // demote empties a segment to capacity if the flash needs room, and returns whether it did. It waits for no checkpoint:
 // the capacity disks would be idle meanwhile.
 func (t *tiers) demote() bool {
+	t.hurried = false
 	free, easy := t.segs.FreeOf(disks.Flash), t.ofFlash(flashEasy)
 	if !t.segs.Tiered() {
 		t.span.Store(0)
@@ -107,8 +110,8 @@ func (t *tiers) demote() bool {
 	if free <= easy && f.waiting > 0 && (!more || free <= f.waiting) {
 		t.core.askCheckpoint()
 	}
-	switch {
-	case more && behind:
+	switch t.hurried = more && behind; {
+	case t.hurried:
 		t.crew.empty(victim, toMakeWay)
 	case more:
 		t.crew.empty(victim, toDemote)

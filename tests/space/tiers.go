@@ -120,7 +120,8 @@ func (t *tiered) drain() error {
 	for time.Since(began) < t.length && before/4 < left() {
 		time.Sleep(rotation)
 	}
-	fmt.Printf("| none, and a disk is drained | %.0f | | | | | |\n", float64((before-left())>>20)/time.Since(began).Seconds())
+	fmt.Printf("| none, and a disk is drained | %.0f | | | | | |\n",
+		float64((before-left())>>20)/time.Since(began).Seconds())
 	return nil
 }
 
