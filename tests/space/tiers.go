@@ -45,7 +45,7 @@ type tiered struct {
 
 	pool            pool
 	paced           []*devicetest.Paced
-	astray          atomic.Int64 // bytes of log that went to capacity
+	astray          atomic.Int64 // bytes of blocks that the log wrote to capacity
 	load            *load
 	blocks, written uint64
 }
@@ -200,7 +200,7 @@ func someTexts() []dedup.Block {
 	return list
 }
 
-// rotating is a capacity disk that counts the bytes of log that it gets.
+// rotating is a capacity disk that counts the bytes of blocks that it gets from the log.
 type rotating struct {
 	*devicetest.Paced
 	log *atomic.Int64
@@ -208,7 +208,7 @@ type rotating struct {
 
 func (d rotating) WriteAt(p []byte, off int64) error {
 	if ofLog(p) {
-		d.log.Add(int64(len(p)))
+		d.log.Add(payloadBytes(p))
 	}
 	return d.Paced.WriteAt(p, off)
 }

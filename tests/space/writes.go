@@ -277,13 +277,15 @@ func (d *sparse) changes(page []byte, off int64) bool {
 	return was || d.stored[off/format.PageSize]
 }
 
+// payloadBytes is the length of a commit's payload.
+func payloadBytes(commit []byte) int64 { return int64(binary.LittleEndian.Uint32(commit[96:])) }
+
 func (d *sparse) count(p []byte) {
-	le := binary.LittleEndian
 	if string(p[:8]) != "TWCOMMIT" {
 		d.bytes[wroteRoot].Add(int64(len(p)))
 		return
 	}
-	payload := int64(le.Uint32(p[96:]))
+	payload := payloadBytes(p)
 	kind, rest := wroteMoved, wroteMoved
 	switch format.RecordKind(p[format.CommitHeaderSize]) {
 	case format.RecordPages:
