@@ -157,7 +157,7 @@ func TestDeadPagesLeaveFlash(t *testing.T) {
 			}
 			return n
 		}
-		leaveFree(s, disks.Flash, s.rooms().tiers.ofFlash(flashHurry)+3)
+		leaveFree(s, disks.Flash, ofFlash(s.segs, flashHurry)+3)
 		before := sparse()
 		leaveFree(s, disks.Flash, 12)
 		if after := sparse(); before < 5 || after > 1 {

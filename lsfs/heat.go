@@ -32,6 +32,14 @@ const (
 	promoteQueue = 1 << 10
 )
 
+// ofFlash is a percentage of the segments on flash.
+func ofFlash(segs *disks.Segments, percent int64) int32 {
+	return int32(int64(segs.ActiveOf(disks.Flash)) * percent / 100)
+}
+
+// easyFlash says whether the flash has room for blocks and metadata to return from capacity.
+func easyFlash(segs *disks.Segments) bool { return ofFlash(segs, flashEasy) < segs.FreeOf(disks.Flash) }
+
 func (h *heat) init() { h.wanted = make(chan BID, promoteQueue) }
 
 // note records that a host reads a block. The caller holds the block's segment.

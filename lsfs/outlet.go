@@ -40,11 +40,10 @@ func (st *outlet) spareBytes() int {
 	if m == nil || !m.InUse() {
 		return 0 // the device is drained
 	}
-	if st.kind == streamPages && m.Class == disks.Capacity &&
-		s.segs.ActiveOf(disks.Flash)*flashEasy/100 < s.segs.FreeOf(disks.Flash) {
+	if st.kind == streamPages && m.Class == disks.Capacity && easyFlash(s.segs) {
 		return 0 // flash, where pages belong, has room again
 	}
-	return int(s.segs.Bytes - st.offset)
+	return int(st.rest())
 }
 
 // opening is the room in the pool that the next moves to the stream take.

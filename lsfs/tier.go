@@ -69,14 +69,9 @@ func (t *tiers) cool() {
 	}
 }
 
-// ofFlash is a percentage of the segments on flash.
-func (t *tiers) ofFlash(percent int32) int32 {
-	return int32(int64(t.segs.ActiveOf(disks.Flash)) * int64(percent) / 100)
-}
-
 // step does the next piece of work that fills the flash. It returns whether there is more to do at once.
 func (t *tiers) step() bool {
-	if !t.segs.Tiered() || t.hurried || t.segs.FreeOf(disks.Flash) <= t.ofFlash(flashEasy) {
+	if !t.segs.Tiered() || t.hurried || !easyFlash(t.segs) {
 		return false
 	}
 	if len(t.heat.wanted) > 0 {
@@ -89,12 +84,12 @@ func (t *tiers) step() bool {
 // the capacity disks would be idle meanwhile.
 func (t *tiers) demote() bool {
 	t.hurried = false
-	free, easy := t.segs.FreeOf(disks.Flash), t.ofFlash(flashEasy)
+	free, easy := t.segs.FreeOf(disks.Flash), ofFlash(t.segs, flashEasy)
 	if !t.segs.Tiered() {
 		t.span.Store(0)
 		return false
 	}
-	if t.ofFlash(flashFree) <= free {
+	if ofFlash(t.segs, flashFree) <= free {
 		t.span.Store(easy)
 		return false
 	}
@@ -104,9 +99,9 @@ func (t *tiers) demote() bool {
 	soon := free + f.waiting + f.emptying
 	// Writes wait only for room that demotion can make.
 	t.span.Store(min(easy, (soon+min(int32(f.gain/int64(f.size)), room))/2))
-	behind := soon < t.ofFlash(flashHurry) || free < easy
+	behind := soon < ofFlash(t.segs, flashHurry) || free < easy
 	victim := f.victim(behind)
-	more := soon < t.ofFlash(flashFree) && victim != format.NoSegment && room > 0
+	more := soon < ofFlash(t.segs, flashFree) && victim != format.NoSegment && room > 0
 	if free <= easy && f.waiting > 0 && (!more || free <= f.waiting) {
 		t.core.askCheckpoint()
 	}
