@@ -9,8 +9,8 @@ import (
 // crew empties several segments to capacity at the same time. A mover uses one disk at a time, so by itself it would
 // limit writes to the rate of one capacity disk, however many the pool has.
 //
-// The helpers are movers with a goroutine and an open segment of their own. They only copy: compressing anew would take
-// as many processors from the hosts. And they work only while room is ample, because the limits in throttle.go allow
+// The helpers are movers with a goroutine and an open segment of their own. They compress only the remains of groups
+// anew, to leave the processors to hosts. They work only while room is ample, because the limits in throttle.go allow
 // for one mover. All other segments are emptied by the first mover, on the cleaner's goroutine, which owns the crew.
 type crew struct {
 	first   *mover

@@ -58,9 +58,9 @@ func (f *flashScan) consider(n uint32, seg *disks.Segment) {
 	}
 }
 
-// victim returns the segment to empty next, or NoSegment. One that is less than a quarter full comes first, then the
-// coldest one. With need, pages are moved closer together when no blocks are left. The bound of garbage does not see to
-// that: it is a part of the whole pool, and mostly more than all flash.
+// victim returns the segment to empty next, or NoSegment. It is the emptiest segment if less than a quarter of it is
+// live, and else the coldest. With need, and no blocks left on flash, it is the emptiest segment of pages. The cleaner
+// would leave that alone: its bound of garbage is a part of the whole pool, and often exceeds the size of the flash.
 func (f *flashScan) victim(need bool) uint32 {
 	if f.used < f.size/4 || need && f.coldest == format.NoSegment {
 		return f.emptiest
