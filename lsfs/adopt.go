@@ -223,9 +223,10 @@ func (s *Store) EndSalvage(ctx context.Context) error {
 	return err
 }
 
-// salvageStep releases the salvaged blocks before space runs short. It runs on the cleaner's goroutine.
+// salvageStep releases the salvaged blocks before the pool is full. Operations that only wait for the cleaner are no
+// reason: a fast resync makes them wait, and would have to send the blocks. It runs on the cleaner's goroutine.
 func (s core) salvageStep() {
-	if s.charged() < s.usable.Load()/100*salvageHold && !s.short() && !s.shortage.full.Load() {
+	if s.charged() < s.usable.Load()/100*salvageHold && !s.shortage.full.Load() {
 		return
 	}
 	blocks, held := s.Salvaged()

@@ -582,6 +582,25 @@ func TestSalvageShort(t *testing.T) {
 	mustClose(t, s)
 }
 
+// TestSalvageOutlastsShortage: kept blocks stay while operations wait for the cleaner, and go when that gives up.
+func TestSalvageOutlastsShortage(t *testing.T) {
+	t.Parallel()
+	s := newRig(t, 1, 16<<20).start()
+	s.above.endCleaning()
+	if err := (core{s}).createVolume(SalvageVolume, 1); err != nil {
+		t.Fatal(err)
+	}
+	leaveFree(s, disks.Flash, s.reserve())
+	for _, full := range []bool{false, true} {
+		s.shortage.full.Store(full)
+		core{s}.salvageStep()
+		if _, held := s.Salvaged(); held == full {
+			t.Errorf("the pool is full: %v, and blocks are held: %v", full, held)
+		}
+	}
+	mustClose(t, s)
+}
+
 // TestEndSalvageTwice ends a salvage twice at once, as the cleaner and a user may: both calls succeed.
 func TestEndSalvageTwice(t *testing.T) {
 	t.Parallel()
