@@ -58,7 +58,7 @@ UNRACED_PACKAGES = $(shell grep -rlE '^func $(UNRACED_PATTERN)' $(PROMPT_PACKAGE
 # The packages that neither the detector nor lint tests.
 PLAIN_PACKAGES   = $(filter-out $(shell $(GO) list -f '{{.Dir}}' $(RACE_PACKAGES) ./tests/edges),$(shell $(GO) list -f '{{.Dir}}' ./...))
 
-.PHONY: help build demo test test-tools test-prompt test-lint test-sim beside lint format vulnerabilities unit race fuzz sim sim-short sim-test sim-race sim-hours mutants e2e e2e-short e2e-upgrade conformance guest screenshots kills crash models rot bench bench-ha bench-space bench-open bench-budget bench-64t bench-snapshots bench-writes bench-beside bench-tiers bench-backups bench-corpus soak package package-test manuals install gen clean FORCE
+.PHONY: help build demo test test-tools test-prompt test-lint test-sim beside lint format vulnerabilities unit race fuzz sim sim-short sim-test sim-race sim-hours mutants e2e e2e-short e2e-upgrade conformance guest screenshots kills crash models rot bench bench-ha bench-space bench-open bench-budget bench-64t bench-snapshots bench-writes bench-beside bench-tiers bench-stripes bench-backups bench-corpus soak package package-test manuals install gen clean FORCE
 
 ## build: the one binary, bin/twinsan
 build: bin/twinsan
@@ -296,6 +296,10 @@ bench-beside:
 ## bench-tiers: writes that outlast the flash, before a model of rotating disks (14 GB of RAM)
 bench-tiers:
 	$(GO) run ./tests/space tiers $(BENCH)
+
+## bench-stripes: writes to pools of one to eight disks, on a model of SATA flash
+bench-stripes:
+	$(GO) run ./tests/space stripes $(BENCH)
 
 ## bench-backups: images of 10 to 50 GiB with files of this machine: stored, first backup, the next after a day (25 GB of disk)
 bench-backups:

@@ -30,6 +30,8 @@ type batch struct {
 	before  format.Position
 	plain   [dedup.BlockSize]byte // content of a block on its way to the cache
 
+	striped struct{ blocks, bytes int } // at the end of fresh: they are in stripes, and not in the commit
+
 	answered int // operations of the last batch that waited for a flush
 }
 
@@ -75,7 +77,7 @@ func (b *batch) plan() {
 // they are. A block has left the processor's caches while it waited: checking the copy fetches it from RAM only once.
 func (b *batch) bring(data []byte) []byte {
 	at := b.wholeAt + b.wholes*dedup.BlockSize
-	if len(data) != dedup.BlockSize || len(b.buf) < at+len(data) {
+	if len(data) != dedup.BlockSize || b.wholeAt == 0 || len(b.buf) < at+len(data) {
 		return data
 	}
 	return append(b.buf[at:at], data...)
@@ -91,39 +93,96 @@ func (b *batch) add(f fresh) {
 	}
 }
 
+// logged lists the new blocks that are the payload of the commit, and loggedBytes is their size.
+func (b *batch) logged() []fresh  { return b.fresh[:len(b.fresh)-b.striped.blocks] }
+func (b *batch) loggedBytes() int { return int(b.bytes) - b.striped.bytes }
+
+// cutRun takes blocks of about so many bytes from the end of the payload, for a write to a stripe that fits room.
+func (b *batch) cutRun(bytes, room int) []fresh {
+	list := b.logged()
+	first, taken := len(list), 0
+	for ; first > 0 && taken < bytes; first-- {
+		n := len(list[first-1].Data)
+		if room < roundUp(movesAt(len(list)-first+1))+taken+n {
+			break
+		}
+		taken += n
+	}
+	b.striped.blocks += len(list) - first
+	b.striped.bytes += taken
+	return list[first:]
+}
+
 // payloadOff is where the stored bytes begin in the commit. Uncompressed blocks come first, each on a page of the
 // device of its own, so that reading one later takes one page and not two.
 func (b *batch) payloadOff() int {
-	if page := roundUp(b.end); b.wholes > 0 && roundUp(page+int(b.bytes)) <= len(b.buf) {
+	if page := roundUp(b.end); b.wholes > 0 && roundUp(page+b.loggedBytes()) <= len(b.buf) {
 		return page
 	}
 	return b.end
 }
 
-// putPayload gives the new blocks their addresses in a commit at base, and completes the payload. The compressed
-// blocks follow the others, packed to the byte.
+// putPayload completes the payload of a commit at base.
 func (b *batch) putPayload(base format.Addr) {
 	off := b.payloadOff()
 	clear(b.buf[b.end:off])
 	staged := off == b.wholeAt // not if operations have failed or were put back, and the records are a page shorter
+	placeBlocks(b.logged(), b.buf, off, base, staged)
+}
+
+// placeBlocks copies blocks to buf from off on, and gives them their addresses in a write of buf at base. Compressed
+// blocks follow the others, packed to the byte. With staged, the others are at their places already.
+func placeBlocks(list []fresh, buf []byte, off int, base format.Addr, staged bool) (end int) {
 	for _, whole := range [...]bool{true, false} {
-		for i := range b.fresh {
-			f := &b.fresh[i]
+		for i := range list {
+			f := &list[i]
 			if (len(f.Data) == dedup.BlockSize) != whole {
 				continue
 			}
 			if !whole || !staged {
-				copy(b.buf[off:], f.Data)
+				copy(buf[off:], f.Data)
 			}
 			f.addr = base + format.Addr(off)
 			off += len(f.Data)
 		}
+	}
+	return off
+}
+
+// putAddresses enters the addresses of the new blocks into the records.
+func (b *batch) putAddresses() {
+	for at := format.CommitHeaderSize; at < b.end; {
+		r, rest, err := format.NextRecord(b.buf[at:b.end])
+		if err != nil {
+			format.Invariant("CHECKED", "staged record: %v", err)
+		}
+		if r.Kind == format.RecordWrite || r.Kind == format.RecordCopy {
+			var e format.BlockEntry
+			for i := range int(r.Op().Count) {
+				k, ok := b.find(BID(r.BlockBID(i)).slot())
+				if !ok || b.fresh[k].bid != BID(r.BlockBID(i)) {
+					continue
+				}
+				f := &b.fresh[k]
+				r.Block(i, &e)
+				if !e.Ref {
+					e.Addr, e.Striped = f.addr, k >= len(b.logged())
+					e.Ref = e.Striped
+				} else {
+					// The first block of that identity is in this batch, before this one.
+					e.Addr, e.Sum, e.Len, e.Encoding = f.addr, f.Sum, uint16(len(f.Data)), f.Encoding
+				}
+				r.PutBlock(i, &e)
+			}
+		}
+		at = b.end - len(rest)
 	}
 }
 
 func (b *batch) reset() {
 	b.end, b.n, b.bytes, b.copies = format.CommitHeaderSize, 0, 0, 0
 	b.wholes, b.wholeAt, b.relaxed = 0, 0, false
+	b.striped.blocks, b.striped.bytes = 0, 0
 	clear(b.fresh)
 	b.slots.reset()
 	clear(b.begun)

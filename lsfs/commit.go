@@ -2,6 +2,7 @@ package lsfs
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/format"
@@ -316,48 +317,30 @@ func (s *Store) stageRef(bid BID, fp *dedup.Fingerprint, to []byte) error {
 
 // write gives the staged records their addresses and writes the commit, durably unless the batch is relaxed.
 func (s *Store) write() error {
-	b := &s.batch
+	b, began := &s.batch, time.Now()
+	if err := s.stripes.write(b); err != nil {
+		return err
+	}
 	payloadOff := b.payloadOff()
-	base, err := s.log.begin(roundUp(payloadOff + int(b.bytes)))
+	base, err := s.log.begin(roundUp(payloadOff + b.loggedBytes()))
 	if err != nil {
 		return err
 	}
 	b.before = s.log.position()
 	b.putPayload(base)
-	for at := format.CommitHeaderSize; at < b.end; {
-		r, rest, err := format.NextRecord(b.buf[at:b.end])
-		if err != nil {
-			format.Invariant("CHECKED", "staged record: %v", err)
-		}
-		if r.Kind == format.RecordWrite || r.Kind == format.RecordCopy {
-			var e format.BlockEntry
-			for i := range int(r.Op().Count) {
-				k, ok := b.find(BID(r.BlockBID(i)).slot())
-				if !ok || b.fresh[k].bid != BID(r.BlockBID(i)) {
-					continue
-				}
-				f := &b.fresh[k]
-				r.Block(i, &e)
-				if !e.Ref {
-					e.Addr = f.addr
-				} else {
-					// The first block of that identity is in this batch, before this one.
-					e.Addr, e.Sum, e.Len, e.Encoding = f.addr, f.Sum, uint16(len(f.Data)), f.Encoding
-				}
-				r.PutBlock(i, &e)
-			}
-		}
-		at = b.end - len(rest)
-	}
+	b.putAddresses()
 	when := atOnce
 	if b.relaxed {
 		if when = soon; len(b.ops) > 0 && b.ops[0].Kind == OpCopy {
 			when = copied
 		}
 	}
-	if err := s.log.commit(b.buf, when, b.n, b.end-format.CommitHeaderSize, payloadOff, int(b.bytes)); err != nil {
+	if err := s.log.commit(b.buf, when, b.n, b.end-format.CommitHeaderSize, payloadOff, b.loggedBytes()); err != nil {
 		return err
 	}
+	took := time.Since(began)
+	s.stats.commit.observe(took)
+	s.stripes.learn(b, took)
 	s.stats.batch.add(uint64(b.n))
 	s.stats.ops.Add(int64(b.n))
 	s.ckpt.changed.Store(true)

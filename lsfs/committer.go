@@ -93,6 +93,7 @@ func (s *Store) runOnce() bool {
 			s.poison(err)
 		}
 	}
+	s.stripes.plan(s.waiting.Load())
 	q.mu.Lock()
 	if len(q.dormant) > 0 {
 		s.batch.pinned = append(s.batch.pinned[:0], q.dormant...)
@@ -140,7 +141,9 @@ func (s *Store) runBatch(refuse bool) {
 	}
 	s.nextRound()
 	b.reset()
-	b.plan()
+	if !s.stripes.any() {
+		b.plan()
+	}
 	s.known = b.known
 	foreseen, ready := s.foreseeProbes(b.ops), len(b.ops)
 	if b.several() {

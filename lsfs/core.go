@@ -41,11 +41,12 @@ func (c core) noteChange() { c.ckpt.changed.Store(true) }
 func (c core) inRole(f func() error) error { return c.post(&task{kind: taskWork, run: f}) }
 
 // turnTheLog moves the log from its open segment to the next one, with an empty commit: without a commit there, replay
-// would not find the way past a segment.
+// would not find the way past a segment. The stripes leave their segments too.
 func (c core) turnTheLog() error { return c.inRole(c.turnLog) }
 
 // turnLog is turnTheLog for a caller that has the committing role.
 func (c core) turnLog() error {
+	c.stripes.seal()
 	c.log.abandonSegment()
 	return c.commitMoves(nil)
 }

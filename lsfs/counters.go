@@ -41,6 +41,7 @@ type counters struct {
 	blocksZero, storedBytes  atomic.Int64
 	spaceWaits, spaceRefused atomic.Int64
 	throttledNanos           atomic.Int64
+	stripedBytes             atomic.Int64
 	warmBlocks               atomic.Int64
 	pins                     struct{ hits, misses atomic.Int64 }
 	cleaner                  struct{ segments, bytes, pages atomic.Int64 }

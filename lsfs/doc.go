@@ -11,6 +11,7 @@
 //
 //   - Records and payload are staged, and written to the log as one commit. Its header has
 //     its own address and a hash of the commit before.
+//   - The payload of a long commit may go to several disks instead, and is flushed there first.
 //   - One flush makes the commit durable. If all its operations are Relaxed, a later flush does.
 //   - The records are applied to the pages of maps and identities in RAM.
 //   - The operations are reported as done.
@@ -47,6 +48,7 @@
 //	queue.go committer.go        queued operations and tasks, and the role that commits them
 //	gather.go take.go            how long a commit waits for more operations; which ones share it
 //	batch.go commit.go task.go movetask.go snapshotrecord.go  how they become a commit
+//	stripes.go trial.go          long commits that use several disks at once; whether that pays
 //	warm.go                      which written blocks enter the cache
 //	checkpoint.go backlog.go load.go replay.go stored.go  how the state gets to a device and back
 //	checkpointloop.go discard.go  when a checkpoint is taken unasked; discards between checkpoints

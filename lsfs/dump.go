@@ -267,7 +267,7 @@ func (d *dumper) record(r format.Record) {
 			switch {
 			case e.BID == 0:
 				kind = "zero"
-			case e.Ref:
+			case e.Ref && !e.Striped:
 				kind = "reference"
 			}
 			fmt.Fprintf(d.w, "      block %d: %s, identity %d at %s, %s\n", h.Start+uint64(i), kind, e.BID,

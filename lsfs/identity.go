@@ -115,18 +115,19 @@ func (s *state) generationOfPage(b BID) uint16 {
 	return b.generation()
 }
 
-// ref adds a reference to an identity. Replay and adoption may find the identity dead: then ref creates it.
+// ref adds a reference to an identity. Replay and adoption may find the identity dead, and a new block in a stripe has
+// none yet: then ref creates it.
 func (s *state) ref(b BID, e *format.BlockEntry) {
 	at, leaf, missing := s.entryOf(b)
-	if at == nil {
+	if at == nil || e.Striped {
 		if missing != 0 {
 			format.Invariant("REFS", "page %d of identity %d is not resident", missing, b)
 		}
-		if !s.replaying && !s.adopting {
+		if !s.replaying && !s.adopting && !e.Striped {
 			format.Invariant("REFS", "identity %d is referred to but dead", b)
 		}
 		if s.replaying {
-			s.segs.Visit(e.Addr.Segment()) // the cleaner may have moved it there while only a pin kept it alive
+			s.segs.Visit(e.Addr.Segment()) // a stripe, or the cleaner moved it there while only a pin kept it alive
 		}
 		s.born(b, e)
 		return

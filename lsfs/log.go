@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"sync/atomic"
-	"time"
 
 	"github.com/zeebo/blake3"
 
@@ -172,7 +171,6 @@ func (l *logWriter) commit(buf []byte, when haste, records, recordBytes, payload
 	}
 	h.Put(buf)
 	d, off := l.segs.Locate(format.MakeAddr(l.segment, l.offset))
-	start := time.Now()
 	durable := false
 	var err error
 	if when == atOnce {
@@ -184,7 +182,6 @@ func (l *logWriter) commit(buf []byte, when haste, records, recordBytes, payload
 	if err != nil {
 		return err
 	}
-	l.stats.commit.observe(time.Since(start))
 	l.stats.logBytes.Add(int64(total))
 	l.uncut.Add(int64(total))
 	l.seq, l.hash = h.Seq, l.chain(buf[:format.CommitHeaderSize+recordBytes])

@@ -1,6 +1,8 @@
 package lsfs
 
 import (
+	"time"
+
 	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/lsfs/format"
 )
@@ -126,9 +128,11 @@ func (s *Store) commitMoves(live []move) error {
 			Len: uint16(len(m.data)), Encoding: m.enc, Index: m.index})
 		off += copy(b.buf[off:], m.data)
 	}
+	began := time.Now()
 	if err := s.log.commit(b.buf, when, 1, b.end-format.CommitHeaderSize, b.end, off-b.end); err != nil {
 		return err
 	}
+	s.stats.commit.observe(time.Since(began))
 	s.stats.cleaner.bytes.Add(int64(off - b.end))
 	s.ckpt.changed.Store(true)
 	return s.applyBatch()

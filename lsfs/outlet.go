@@ -9,8 +9,8 @@ import (
 	"github.com/twinsan/twinsan/lsfs/format"
 )
 
-// outlet is the open segment of a stream beside the log. It belongs to one goroutine: the checkpoint's (pages) or a
-// mover's (cold ones).
+// outlet is the open segment of a stream beside the log. It belongs to one goroutine: the checkpoint's (pages), a
+// mover's (cold ones), or that with the committing role (stripes).
 type outlet struct {
 	s          *state
 	room       *room
@@ -60,8 +60,6 @@ func (st *outlet) rest() int64 {
 // open takes a new segment and seals the one before. All live bytes of that one must be counted by now: a sealed
 // segment without live bytes is freed. The error is ErrNoSpace if no segment is free.
 func (st *outlet) open() error {
-	var gen [8]byte
-	_, _ = rand.Read(gen[:])
 	s := st.s
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -70,11 +68,18 @@ func (st *outlet) open() error {
 		return fmt.Errorf("no free segment: %w", ErrNoSpace)
 	}
 	st.seal()
-	s.segs.Open(n, st.kind)
-	st.room.rests[st.kind].Add(int64(s.segs.Bytes))
+	st.begin(n)
+	return nil
+}
+
+// begin makes a segment that was taken the open one. The caller has Store.mu.
+func (st *outlet) begin(n uint32) {
+	var gen [8]byte
+	_, _ = rand.Read(gen[:])
+	st.s.segs.Open(n, st.kind)
+	st.room.rests[st.kind].Add(int64(st.s.segs.Bytes))
 	st.segment, st.offset, st.generation = n, 0, binary.LittleEndian.Uint64(gen[:])
 	st.ages, st.bytes = 0, 0
-	return nil
 }
 
 // take takes a free segment: on a device of class capacity for blocks that go there, as long as there is room; else
@@ -144,6 +149,9 @@ func (st *outlet) extend(buf []byte, recordBytes, payloadOff, payloadLen int) (f
 		Segment: st.segment, Next: format.NoSegment, Generation: st.generation, Offset: st.offset, Total: uint32(total),
 		RecordBytes: uint32(recordBytes), PayloadOff: uint32(payloadOff), PayloadLen: uint32(payloadLen),
 		RecordSum: format.Checksum(buf[format.CommitHeaderSize : format.CommitHeaderSize+recordBytes]),
+	}
+	if st.kind == streamLog {
+		h.Durable = st.log.flush.durable.Load() // the age of a stripe, for a salvage
 	}
 	h.Put(buf)
 	if hasParity(buf[format.CommitHeaderSize:]) {

@@ -14,6 +14,10 @@ type portions struct {
 	pages         int    // of a commit of a checkpoint
 	amend         int    // changed pages of the directory from which on a checkpoint makes amendments
 	moves, merges int    // of a task
+
+	stripe         int // least bytes of a write to a stripe
+	stripeSegments int // of the pool, for each stripe
+	trials         int // commits between two that take the slower way, see trial
 }
 
 // movesPerTask bounds the moves that are logged and applied at once, because operations wait for them.
@@ -22,6 +26,7 @@ const movesPerTask = 512
 var shipped = portions{
 	unmap: unmapSlice, clone: cloneSlice, shed: shedLeaves, ops: batchOps, blocks: batchBlocks,
 	commits: windowCommits, pages: pagesPerCommit, amend: pagesPerCommit, moves: movesPerTask, merges: mergesMax,
+	stripe: stripeLeast, stripeSegments: stripeSegments, trials: trialsApart,
 }
 
 // unmapSlice is the largest number of blocks that are unmapped while the lock is held once. A larger unmap is applied

@@ -29,5 +29,6 @@ func somePortions(rng *rand.Rand) portions {
 	p.pages = some(1, pagesPerCommit)
 	p.moves, p.merges = some(1, movesPerTask), some(1, mergesMax)
 	p.amend = 1
+	p.stripe, p.stripeSegments, p.trials = format.PageSize, 16, 1
 	return p
 }

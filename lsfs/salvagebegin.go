@@ -102,6 +102,9 @@ func (x *salvager) survey(s *Store) (newest uint64, err error) {
 					format.ParseCommit(page, &h, s.id, n, 0, t.Bytes) != nil {
 					continue // never written, or nothing in it can be found
 				}
+				if h.Seq == 0 && h.Durable != 0 {
+					h.Seq = h.Durable + 1 // a stripe counts as a part of the log
+				}
 				x.bySeq[n], x.ages[n] = h.Seq != 0, h.Seq
 				blocks := h.Seq != 0 || page[format.CommitHeaderSize] == byte(format.RecordMove)
 				switch {

@@ -18,6 +18,7 @@ type Stats struct {
 	Relaxed     int64 // commits that were left to a later flush
 	Unflushed   int64 // bytes of log that wait for a flush
 	LogBytes    int64 // bytes written to devices: the log, checkpoints, moved blocks
+	Striped     int64 // bytes of new blocks that were written to several disks at once
 	BlocksNew   int64 // blocks stored
 	BlocksRef   int64 // blocks that became references
 	BlocksZero  int64
@@ -118,6 +119,7 @@ func (s *Store) Stats() Stats {
 	st := Stats{
 		CommitMicros: c.commit.read(), FlushMicros: c.flush.read(), CommitOps: c.batch.read(),
 		Ops: c.ops.Load(), Relaxed: c.relaxed.Load(), Unflushed: s.Unflushed(), LogBytes: c.logBytes.Load(),
+		Striped:   c.stripedBytes.Load(),
 		BlocksNew: c.blocksNew.Load(), BlocksRef: c.blocksRef.Load(),
 		BlocksZero: c.blocksZero.Load(), StoredBytes: c.storedBytes.Load(),
 		PinHits: c.pins.hits.Load(), PinMisses: c.pins.misses.Load(),

@@ -30,6 +30,7 @@ type Store struct {
 
 	queue   queue
 	log     logWriter
+	stripes striper
 	batch   batch
 	ckpt    checkpointer
 	loading loader
@@ -140,6 +141,7 @@ func (s *Store) assemble(c *Config, present []*disks.Disk, sb *format.Superblock
 	s.queue.gather.timer = time.AfterFunc(time.Hour, s.gathered)
 	s.queue.gather.timer.Stop()
 	s.log.init(s)
+	s.stripes.init(&s.room, &s.log)
 	s.batch.buf = device.AlignedBuffer(int(s.commitMax))
 	s.batch.begun, s.batch.known = make(map[uint32]uint64), make(map[uint32]scanned)
 	s.batch.roomy = make(map[leafAt]bool)
@@ -202,6 +204,7 @@ func (s *Store) free() {
 	if s.pg != nil {
 		s.pg.Close()
 	}
+	s.stripes.free()
 	device.FreeAligned(s.batch.buf)
 	device.FreeAligned(s.ckpt.buf)
 	s.fetcher.close()

@@ -5,7 +5,7 @@ import "sync/atomic"
 // Each stream has segments of its own, so that data with the same expected life dies together and segments become free
 // as a whole instead of by halves:
 //
-//	log     operations with their new blocks, in the order of the log
+//	log     operations with their new blocks, in the order of the log; stripes (stripes.go) have its label
 //	pages   metadata of checkpoints: the next few replace nearly all of it
 //	cold    blocks that the cleaner moved, by how often it moved them
 //

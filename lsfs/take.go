@@ -3,6 +3,7 @@ package lsfs
 import (
 	"slices"
 
+	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/lsfs/format"
 	"github.com/twinsan/twinsan/lsfs/pages"
 	"github.com/twinsan/twinsan/vol"
@@ -16,7 +17,10 @@ func (s *Store) take() {
 	q.gather.over(q.n)
 	size := int64(format.CommitHeaderSize)
 	left := s.log.left.Load() // a hint: a stale value costs at most the end of a segment
-	target := min(commitTarget, int64(s.segs.Bytes)/4)
+	if s.stripes.any() {
+		left = 0 // the blocks need not fit the log's segment
+	}
+	target := batchTarget(s.segs)
 	limit := min(s.commitMax, target)
 	blocks, most := 0, &s.cfg.portions
 	changed, room := int64(0), s.roomForPages()
@@ -61,6 +65,9 @@ func (s *Store) take() {
 		q.crowd--
 	}
 }
+
+// batchTarget is commitTarget for the segments of a pool.
+func batchTarget(segs *disks.Segments) int64 { return min(commitTarget, int64(segs.Bytes)/4) }
 
 // alone says whether an operation gets a commit of its own. Operations that are applied in slices do: a checkpoint may
 // be cut between two of them.

@@ -186,6 +186,7 @@ var (
 	descFlush     = description("log_flush_seconds", "Flush of a commit.")
 	descCommitOps = description("log_commit_ops", "Operations in a commit.")
 	descLogBytes  = description("log_bytes_total", "Bytes written to the devices: log, checkpoints, moved blocks.")
+	descStriped   = description("striped_bytes_total", "Bytes of new blocks that were written to several disks at once.")
 	descUnflushed = description("log_unflushed_bytes",
 		"Bytes of log that wait for a flush (write policy mirrored-ram).")
 	descRelaxed = description("log_relaxed_commits_total", "Commits that did not wait for their flush.")
@@ -512,6 +513,7 @@ func (m metricSink) store(s lsfs.Stats, r lsfs.Room) {
 	m.powers(descFlush, &s.FlushMicros, 1e-6)
 	m.powers(descCommitOps, &s.CommitOps, 1)
 	m.count(descLogBytes, float64(s.LogBytes))
+	m.count(descStriped, float64(s.Striped))
 	m.gauge(descUnflushed, float64(s.Unflushed))
 	m.count(descRelaxed, float64(s.Relaxed))
 	m.count(descCleaner, float64(s.CleanerBytes))

@@ -23,6 +23,11 @@ func (t *Segments) Take(class Class) uint32 {
 
 // TakeOf is Take for one class only.
 func (t *Segments) TakeOf(class Class) uint32 {
+	return t.TakeOn(class, func(*Disk) bool { return true })
+}
+
+// TakeOn is TakeOf for the disks for which allowed returns true.
+func (t *Segments) TakeOn(class Class, allowed func(*Disk) bool) uint32 {
 	if t.freeOf[class].Load() == 0 {
 		return format.NoSegment
 	}
@@ -30,7 +35,7 @@ func (t *Segments) TakeOf(class Class) uint32 {
 	for range disks {
 		d := disks[t.turn[class]%len(disks)]
 		t.turn[class] = (t.turn[class] + 1) % len(disks)
-		if d.Class != class || !d.open {
+		if d.Class != class || !d.open || !allowed(d) {
 			continue
 		}
 		end := d.End()

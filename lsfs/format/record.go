@@ -24,11 +24,13 @@ import (
 //	32  address u64      of the stored bytes: in this commit's payload, or for a
 //	                     reference where the identity's bytes already stand
 //	40  identity u64     0: the block is zero
-//	48  sum u32, length u16, encoding u8, flags u8 (1: reference; bits 4 to 6: index in a group, since root version 5)
+//	48  sum u32, length u16, encoding u8, flags u8 (1: reference; 2: striped; bits 4 to 6: index in a group, since
+//	    root version 5)
 //
 // A reference repeats address and checksum because an identity that was only
 // pinned when the operation was logged may be dead when replay gets there; then
-// it is made again from the record.
+// it is made again from the record. So a new block in a stripe is a reference too,
+// and programs that do not know its flag replay it correctly.
 //
 // The other kinds:
 //
@@ -256,6 +258,7 @@ type BlockEntry struct {
 	Encoding    dedup.Encoding
 	Index       uint8 // in a group, below 8
 	Ref         bool
+	Striped     bool // with Ref: the block is new, and was stored beside the log before this record
 }
 
 // Share is the stored bytes that count as this block's.
@@ -275,6 +278,9 @@ func PutBlock(b []byte, e *BlockEntry) {
 	if e.Ref {
 		b[55] |= 1
 	}
+	if e.Striped {
+		b[55] |= 2
+	}
 }
 
 // Block decodes block entry i of a write or copy record.
@@ -288,7 +294,7 @@ func (r Record) Block(i int, e *BlockEntry) {
 	e.Sum = le.Uint32(b[48:])
 	e.Len = le.Uint16(b[52:])
 	e.Encoding = dedup.Encoding(b[54])
-	e.Ref, e.Index = b[55]&1 != 0, b[55]>>4&7
+	e.Ref, e.Striped, e.Index = b[55]&1 != 0, b[55]&2 != 0, b[55]>>4&7
 }
 
 // BlockBID reads the identity of block entry i.

@@ -92,7 +92,7 @@ func text(b []byte, no, n uint64) {
 	}
 }
 
-// load keeps a number of writes of one block in flight.
+// load keeps a number of writes in flight.
 type load struct {
 	p    *pool
 	seq  vol.Seq
@@ -100,11 +100,12 @@ type load struct {
 	idle []*lsfs.Op
 	sent map[*lsfs.Op]time.Time
 
-	lats  []time.Duration
-	text  bool   // written instead of incompressible data
-	plain []byte // of a block of text
-	red   *dedup.Reducer
-	fixed []dedup.Block // if set, their stored bytes are written in turn: that takes no time
+	blocks int // of a write; more than one only with fixed
+	lats   []time.Duration
+	text   bool   // written instead of incompressible data
+	plain  []byte // of a block of text
+	red    *dedup.Reducer
+	fixed  []dedup.Block // if set, their stored bytes are written in turn: that takes no time
 
 	refused int
 	failed  error
@@ -113,7 +114,7 @@ type load struct {
 
 func newLoad(p *pool, depth int) *load {
 	l := &load{p: p, seq: p.volume.Meta().Durable.Seq, done: make(chan *lsfs.Op, depth), sent: map[*lsfs.Op]time.Time{},
-		plain: make([]byte, dedup.BlockSize), red: dedup.NewReducer(key)}
+		blocks: 1, plain: make([]byte, dedup.BlockSize), red: dedup.NewReducer(key)}
 	for range depth {
 		op := &lsfs.Op{Kind: lsfs.OpWrite, Volume: p.volume.ID(), Count: 1,
 			Blocks: []dedup.Block{{Encoding: dedup.Raw, Data: make([]byte, dedup.BlockSize, dedup.EncodeRoom)}}}
@@ -139,10 +140,18 @@ func (l *load) write(no, n uint64) {
 	op := l.idle[len(l.idle)-1]
 	l.idle = l.idle[:len(l.idle)-1]
 	l.seq++
-	op.Kind, op.Start, op.Count = lsfs.OpWrite, vol.BlockNo(no), 1
+	op.Kind, op.Start, op.Count = lsfs.OpWrite, vol.BlockNo(no), uint32(l.blocks)
 	op.ID = vol.OpID{Epoch: 1, Seq: l.seq}
-	op.Blocks = op.Blocks[:1]
-	b := &op.Blocks[0]
+	op.Blocks = slices.Grow(op.Blocks[:0], l.blocks)[:l.blocks]
+	for i := range op.Blocks {
+		l.fill(&op.Blocks[i], no+uint64(i), n)
+	}
+	l.sent[op] = time.Now()
+	l.p.Append(op)
+}
+
+// fill gives b the content of version n of a block.
+func (l *load) fill(b *dedup.Block, no, n uint64) {
 	switch {
 	case l.fixed != nil:
 		*b = l.fixed[n%uint64(len(l.fixed))]
@@ -158,8 +167,6 @@ func (l *load) write(no, n uint64) {
 	binary.LittleEndian.PutUint64(b.Fingerprint[8:], n^no<<20)
 	copy(b.Fingerprint[16:], b.Data[16:32])
 	b.Sum = dedup.Sum(b.Data)
-	l.sent[op] = time.Now()
-	l.p.Append(op)
 }
 
 // snapshot takes a snapshot at the next place in the stream, and waits for it.

@@ -12,6 +12,7 @@ import (
 // change while the device is in use.
 type Paced struct {
 	device.Device
+	Sleep func(time.Duration) // time.Sleep, unless it is replaced before the first use
 
 	mu    sync.Mutex
 	rate  float64 // bytes a second; 0: no limit
@@ -23,7 +24,7 @@ type Paced struct {
 }
 
 // Pace puts a limit on a device. Without a call of Set there is none.
-func Pace(d device.Device) *Paced { return &Paced{Device: d} }
+func Pace(d device.Device) *Paced { return &Paced{Device: d, Sleep: time.Sleep} }
 
 // Set changes the limits: bytes a second, 0 for none, and the time of a flush.
 func (d *Paced) Set(bytesPerSecond int64, flush time.Duration) {
@@ -75,7 +76,7 @@ func (d *Paced) pass(off int64, n int, flush, write bool) time.Time {
 func (d *Paced) ReadAt(p []byte, off int64) error {
 	end := d.pass(off, len(p), false, false)
 	err := d.Device.ReadAt(p, off)
-	time.Sleep(time.Until(end)) // the time of the device below is a part of it
+	d.Sleep(time.Until(end)) // the time of the device below is a part of it
 	return err
 }
 
@@ -83,7 +84,7 @@ func (d *Paced) ReadAt(p []byte, off int64) error {
 func (d *Paced) WriteAt(p []byte, off int64) error {
 	end := d.pass(off, len(p), false, true)
 	err := d.Device.WriteAt(p, off)
-	time.Sleep(time.Until(end))
+	d.Sleep(time.Until(end))
 	return err
 }
 
@@ -91,6 +92,6 @@ func (d *Paced) WriteAt(p []byte, off int64) error {
 func (d *Paced) Flush() error {
 	end := d.pass(0, 0, true, false)
 	err := d.Device.Flush()
-	time.Sleep(time.Until(end))
+	d.Sleep(time.Until(end))
 	return err
 }

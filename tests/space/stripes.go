@@ -1,0 +1,144 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/twinsan/twinsan/dedup"
+	"github.com/twinsan/twinsan/lsfs"
+	"github.com/twinsan/twinsan/lsfs/device"
+	"github.com/twinsan/twinsan/lsfs/device/devicetest"
+	"github.com/twinsan/twinsan/lsfs/format"
+)
+
+// stripes measures writes to pools of one to eight flash disks.
+func stripes(args []string) error {
+	f := flag.NewFlagSet("stripes", flag.ExitOnError)
+	var s striped
+	f.StringVar(&s.dir, "dir", "/dev/shm", "directory of the pool, far faster than its disks together")
+	f.Int64Var(&s.rate, "mib", 450, "MiB that a disk transfers in a second")
+	f.DurationVar(&s.flush, "flush", 50*time.Microsecond, "time of a flush")
+	f.DurationVar(&s.length, "time", 2*time.Second, "of each measurement, and of the writes before it")
+	_ = f.Parse(args)
+	runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + 8) // each disk that sleeps takes one; real writes are asynchronous
+	fmt.Println("| disks | 1 MiB in flight | 16 MiB | 4K at random, 32 in flight | 512 | 512, after long use |")
+	fmt.Println("|" + strings.Repeat(" ---: |", 6))
+	for _, disks := range []int64{1, 2, 4, 8} {
+		fmt.Printf("| %d |", disks)
+		if err := s.withPool(disks); err != nil {
+			return err
+		}
+		fmt.Println()
+	}
+	return nil
+}
+
+// striped is a pool of several flash disks.
+type striped struct {
+	dir           string
+	rate          int64
+	flush, length time.Duration
+
+	pool    pool
+	paced   []*devicetest.Paced
+	written uint64
+}
+
+// The size of all disks together, and the blocks of the volume.
+const stripedBytes, stripedBlocks = 16 << 30, 4 << 30 / dedup.BlockSize
+
+func (s *striped) withPool(disks int64) error {
+	dir, err := os.MkdirTemp(s.dir, "stripes")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	c := lsfs.FormatConfig{Key: key}
+	for i := range disks {
+		c.Devices, c.Sizes = append(c.Devices, filepath.Join(dir, fmt.Sprint(i))), append(c.Sizes, stripedBytes/disks)
+	}
+	ctx, p := context.Background(), &s.pool
+	if err := lsfs.Format(ctx, c); err != nil {
+		return err
+	}
+	s.paced, s.written = nil, 0
+	if p.Store, err = lsfs.Open(ctx, lsfs.Config{Devices: c.Devices, Key: key, L1Bytes: 1 << 20, ScrubInterval: -1,
+		MetadataBytes: 1 << 30, OpenDevice: s.openDisk}); err != nil {
+		return err
+	}
+	if p.volume, err = p.CreateVolume(ctx, 1, stripedBlocks, [16]byte{1}); err == nil {
+		err = s.row()
+	}
+	return errors.Join(err, p.Close())
+}
+
+func (s *striped) openDisk(path string) (device.Device, error) {
+	d := &sparse{}
+	if _, err := d.open(path); err != nil {
+		return nil, err
+	}
+	d.stored = make([]bool, d.Size()/format.PageSize)
+	paced := devicetest.Pace(d)
+	paced.Sleep = sleepExactly
+	s.paced = append(s.paced, paced)
+	return paced, nil
+}
+
+// sleepExactly sleeps in a system call. A timer of Go may take a millisecond longer.
+func sleepExactly(d time.Duration) {
+	for left := unix.NsecToTimespec(int64(d)); d > 0 && unix.Nanosleep(&left, &left) == unix.EINTR; {
+	}
+}
+
+func (s *striped) row() error {
+	const part = 64 // blocks: a node cuts long writes into such parts
+	rng := rand.New(rand.NewPCG(1, 1))
+	inOrder := func() uint64 { return s.written % stripedBlocks }
+	random := func() uint64 { return rng.Uint64N(stripedBlocks) }
+	age := func() error {
+		l, end := s.load(512, 1), s.written+2*stripedBlocks
+		s.write(l, random, func() bool { return end < s.written })
+		return l.failed
+	}
+	return errors.Join(s.cell(s.load(4, part), inOrder), s.cell(s.load(64, part), inOrder),
+		s.cell(s.load(32, 1), random), s.cell(s.load(512, 1), random), age(), s.cell(s.load(512, 1), random))
+}
+
+// load writes blocks that are stored whole. They are zeros, so that the files need no room for them.
+func (s *striped) load(depth, blocks int) *load {
+	l := newLoad(&s.pool, depth)
+	l.blocks, l.fixed = blocks, []dedup.Block{{Encoding: dedup.Raw, Data: make([]byte, dedup.BlockSize)}}
+	return l
+}
+
+func (s *striped) write(l *load, next func() uint64, done func() bool) {
+	for l.lats = l.lats[:0]; !done() && l.failed == nil; s.written += uint64(l.blocks) {
+		l.write(next(), s.written+1)
+	}
+	l.wait()
+}
+
+// cell prints the MiB that a load writes in a second. Only meanwhile the disks are slow.
+func (s *striped) cell(l *load, next func() uint64) error {
+	for _, d := range s.paced {
+		d.Set(s.rate<<20, s.flush)
+		defer d.Set(0, 0)
+	}
+	var began time.Time
+	for range 2 {
+		began = time.Now()
+		s.write(l, next, func() bool { return s.length < time.Since(began) })
+	}
+	fmt.Printf(" %.0f |", float64(len(l.lats)*l.blocks)*dedup.BlockSize/(1<<20)/time.Since(began).Seconds())
+	return l.failed
+}
