@@ -146,10 +146,13 @@ func TestStripesCrash(t *testing.T) {
 		if write(s, seq, relaxed); !relaxed {
 			acked.Store(seq)
 		}
+		if on := stripeDisks(s); !slices.Equal(on, r.names) {
+			t.Fatalf("write %d has stripes on %v", seq, on)
+		}
 	}
 	moments.stop()
-	if on, st := stripeDisks(s), s.Stats(); !slices.Equal(on, r.names) || st.Checkpoints < 2 {
-		t.Fatalf("stripes on %v, %d checkpoints", on, st.Checkpoints)
+	if cuts, _ := s.ckpt.numbers(); cuts == 0 {
+		t.Fatal("no checkpoint has begun")
 	}
 	mustClose(t, s)
 	moments.each(t, func(_ int, m *moment[uint64], s *Store) {
@@ -265,6 +268,9 @@ func TestSalvageStripes(t *testing.T) {
 		t.Fatal(err)
 	}
 	pour(newClient(t, s), new(vol.Seq), 200)
+	if n := s.ckpt.backlog.bytes.Load(); n < 200*dedup.BlockSize {
+		t.Errorf("only %d bytes count towards the next root", n)
+	}
 	held := censusOf(t, s)
 	r.rig = r.crashAll(devicetest.CrashOptions{})
 	mustClose(t, s)
