@@ -34,6 +34,7 @@
 //	stream.go outlet.go          segments that are written beside the log
 //	pagereader.go parity.go      reading pages of metadata, and repairing them from parity
 //	readcontext.go fetch.go group.go flight.go  from identities to bytes; groups of cold blocks; one read for many
+//	seeks.go                     reads of capacity disks, which hold up no others
 //	damage.go failure.go         reports of damage; the error that stops the store
 //
 // # The core

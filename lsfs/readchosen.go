@@ -11,7 +11,7 @@ import (
 
 // ReadChosen fills dst with some of the blocks from start on in their stored form, and verifies their checksums; holes
 // are dedup.Zero. They are up to 256, anywhere in the volume or all in its annex. index lists their distances from
-// start in ascending order. The devices get all reads at once, and blocks that are stored beside each other are one
+// start in ascending order. Flash disks get all reads at once, and blocks that are stored beside each other are one
 // read. Data of dst[k] lies in buf from 4096*k on.
 func (v *Volume) ReadChosen(ctx context.Context, start vol.BlockNo, index []uint32, dst []dedup.Block,
 	buf []byte) error {
@@ -27,7 +27,15 @@ func (v *Volume) ReadChosen(ctx context.Context, start vol.BlockNo, index []uint
 	if n > readBlocks || len(dst) != n || len(buf) < n*dedup.BlockSize {
 		return fmt.Errorf("read of %d blocks between %d and %d: %w", n, index[0], index[n-1], ErrRange)
 	}
-	rc, err := s.lease(ctx)
+	if n > fewBlocks {
+		select {
+		case s.copying <- struct{}{}:
+			defer func() { <-s.copying }()
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	rc, err := s.leaseFor(ctx, n)
 	if err != nil {
 		return err
 	}

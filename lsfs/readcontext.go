@@ -19,6 +19,8 @@ const (
 	// small reads at once; a large one consists of many I/Os itself.
 	smallReads = 128
 	largeReads = 16
+	// copyReads of the large reads may be for other nodes. They can take seconds (seeker), and hosts need the rest.
+	copyReads = largeReads * 3 / 4
 	// readBlocks is the number of blocks that one step of a read resolves: 1 MiB.
 	readBlocks = 256
 	// fewBlocks is the same for a small read context: 64 KiB that begin anywhere.
@@ -40,10 +42,12 @@ type fetcher struct {
 	stats   *counters
 	damages *damages
 	reads   *device.ReadPool
+	seeker  seeker
 	// second serves blocks from a second cache and returns the rest; nil: there is no second cache.
 	second       func(rc *readContext, blocks []located) []located
 	smallReaders *readers
 	largeReaders *readers
+	copying      chan struct{} // see copyReads
 	flights      *flights
 	heat         heat
 	waitingReads atomic.Int32 // reads at the devices that a caller waits for
@@ -51,11 +55,12 @@ type fetcher struct {
 
 func (f *fetcher) init() {
 	f.smallReaders, f.largeReaders = newReaders(smallReads), newReaders(largeReads)
-	f.flights = newFlights()
+	f.copying, f.flights = make(chan struct{}, copyReads), newFlights()
 	f.heat.init()
 }
 
 func (f *fetcher) close() {
+	f.seeker.close()
 	if f.largeReaders != nil {
 		f.smallReaders.close()
 		f.largeReaders.close()

@@ -30,7 +30,7 @@ func tiers(args []string) error {
 	f.Int64Var(&t.rate, "mib", 150, "MiB that a capacity disk transfers in a second")
 	f.DurationVar(&t.length, "time", 10*time.Second, "of each measurement, and of the writes before it")
 	_ = f.Parse(args)
-	fmt.Println("| writes | MiB/s | p99, ms | longest, ms | log on capacity | checkpoints for each GiB | garbage |")
+	fmt.Println("| writes, or reads | MiB/s | p99, ms | longest, ms | log on capacity | checkpoints for each GiB | garbage |")
 	fmt.Println("| --- |" + strings.Repeat(" ---: |", 6))
 	if err := t.withPool(*dir, t.textRows); err != nil {
 		return err
@@ -137,6 +137,9 @@ func (t *tiered) plainRows() error {
 	if t.write(t.inOrder, func() bool { return t.blocks <= t.written }); t.load.failed != nil {
 		return t.load.failed
 	}
+	if err := t.resyncRow("reads of a resync"); err != nil {
+		return err
+	}
 	t.load = newLoad(&t.pool, 32)
 	t.load.fixed = plain
 	rng := rand.New(rand.NewPCG(1, 1))
@@ -145,7 +148,8 @@ func (t *tiered) plainRows() error {
 		return err
 	}
 	t.write(random, func() bool { return 2*t.blocks <= t.written })
-	return t.row("at random, after long use", random)
+	return errors.Join(t.row("at random, after long use", random), t.hostRow("reads at random beside them", random),
+		t.hostRow("reads at random alone", nil), t.resyncRow("reads of a resync, after long use"))
 }
 
 func (t *tiered) inOrder() uint64 { return t.written % t.blocks }
