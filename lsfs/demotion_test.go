@@ -61,6 +61,29 @@ func TestDemotionBesideDrain(t *testing.T) {
 	})
 }
 
+// TestDrainWaitsForNoPacking: demotion takes turns with a drain, so it compresses nothing anew meanwhile.
+func TestDrainWaitsForNoPacking(t *testing.T) {
+	oneClient(t)
+	synctest.Test(t, func(t *testing.T) {
+		s, _ := startSpindles(t)
+		_, c := poured(t, s, 4000)
+		emptyByCrew(s, withBlocks(s, disks.Flash), toMakeWay)
+		mustCreate(t, s, 2, 1500)
+		fill(c, 2, new(vol.Seq), 1500, prose)
+		time.Sleep(2 * time.Minute) // checkpoints free the emptied segments
+		before, id := len(withBlocks(s, disks.Flash)), deviceAt(t, s, "second").ID
+		if err := s.DrainDevice(t.Context(), id); err != nil {
+			t.Fatal(err)
+		}
+		leaveFree(s, disks.Flash, ofFlash(s.segs, flashFree)-4)
+		until(t, "demotion", func() bool { return len(withBlocks(s, disks.Flash)) <= before-3 })
+		if packed := s.rooms().cleaner.packed.blocks.Load(); packed > 0 {
+			t.Errorf("%d blocks were compressed anew", packed)
+		}
+		mustClose(t, s)
+	})
+}
+
 // TestDemotionHangs: hosts that are throttled for a capacity disk wait for it, so that the node notices when it hangs.
 func TestDemotionHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -84,7 +84,7 @@ const (
 	toKeepUp                 // for the room, while hosts are busy or for a drain: blocks keep their form
 	toPack                   // to compress its blocks anew, whatever stream they come from
 	toDemote                 // to move its blocks to capacity
-	toMakeWay                // the same, while the log runs out of flash: blocks keep their form
+	toMakeWay                // the same, while the log runs out of flash or beside a drain: blocks keep their form
 )
 
 // smallPool is the number of segments below which moved blocks are not kept apart by how often they were moved.

@@ -2,6 +2,7 @@ package lsfs
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 
 	"github.com/twinsan/twinsan/dedup"
@@ -106,12 +107,19 @@ func (t *tiers) demote() bool {
 		t.core.askCheckpoint()
 	}
 	switch t.hurried = more && behind; {
-	case t.hurried:
+	case t.hurried, more && t.draining():
 		t.crew.empty(victim, toMakeWay)
 	case more:
 		t.crew.empty(victim, toDemote)
 	}
 	return more
+}
+
+// draining says whether a disk is leaving the pool. Its drain takes turns with demotion, and so would be as slow as
+// compressing.
+func (t *tiers) draining() (yes bool) {
+	t.segs.Inspect(func() { yes = slices.ContainsFunc(t.segs.Disks(), (*disks.Disk).Leaving) })
+	return yes
 }
 
 // bringBack does the next piece of work to bring the log and metadata back from capacity, where they went while flash

@@ -111,7 +111,6 @@ func (t *tiered) drain() error {
 		return nil
 	}
 	t.pace(t.rate<<20, rotation)
-	time.Sleep(t.length) // demotion catches up
 	if err := t.pool.DrainDevice(context.Background(), t.pool.Devices()[1].ID); err != nil {
 		return err
 	}
