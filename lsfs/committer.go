@@ -141,8 +141,8 @@ func (s *Store) runBatch(refuse bool) {
 	}
 	s.nextRound()
 	b.reset()
-	if !s.stripes.any() {
-		b.plan()
+	if !s.stripes.inUse() {
+		b.plan() // else the stripes copy the blocks
 	}
 	s.known = b.known
 	foreseen, ready := s.foreseeProbes(b.ops), len(b.ops)

@@ -86,8 +86,8 @@ func (w *striper) plan(bytes int64) {
 	slices.SortFunc(w.planned, func(a, b *stripe) int { return cmp.Compare(a.rest(), b.rest()) })
 }
 
-// any says whether the plan has stripes.
-func (w *striper) any() bool { return len(w.planned) > 0 }
+// inUse says whether the plan has stripes.
+func (w *striper) inUse() bool { return len(w.planned) > 0 }
 
 // width is the number of stripes that the pool can use now. They leave the reserve alone (throttle.go).
 func (w *striper) width() int {

@@ -17,7 +17,7 @@ func (s *Store) take() {
 	q.gather.over(q.n)
 	size := int64(format.CommitHeaderSize)
 	left := s.log.left.Load() // a hint: a stale value costs at most the end of a segment
-	if s.stripes.any() {
+	if s.stripes.inUse() {
 		left = 0 // the blocks need not fit the log's segment
 	}
 	target := batchTarget(s.segs)

@@ -186,7 +186,7 @@ var (
 	descFlush     = description("log_flush_seconds", "Flush of a commit.")
 	descCommitOps = description("log_commit_ops", "Operations in a commit.")
 	descLogBytes  = description("log_bytes_total", "Bytes written to the devices: log, checkpoints, moved blocks.")
-	descStriped   = description("striped_bytes_total", "Bytes of new blocks that were written to several disks at once.")
+	descStriped   = description("striped_bytes_total", "Bytes of new blocks written to several disks at once.")
 	descUnflushed = description("log_unflushed_bytes",
 		"Bytes of log that wait for a flush (write policy mirrored-ram).")
 	descRelaxed = description("log_relaxed_commits_total", "Commits that did not wait for their flush.")

@@ -24,7 +24,8 @@ import (
 func main() {
 	if len(os.Args) < 2 {
 		fmt.Fprintln(os.Stderr,
-			"usage: space bench|soak|open|budget|large|snapshots|writes|beside|searches|tiers|stripes|backups|plot [flags]")
+			"usage: space bench|soak|open|budget|large|snapshots|writes|beside|searches|tiers|stripes|"+
+				"backups|plot [flags]")
 		os.Exit(2)
 	}
 	run := map[string]func(args []string) error{"bench": bench, "soak": soak, "soaked": soaked, "open": opened,

@@ -1,24 +1,20 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"flag"
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/twinsan/twinsan/dedup"
-	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
-	"github.com/twinsan/twinsan/lsfs/format"
 )
 
 // stripes measures writes to pools of one to eight flash disks.
@@ -58,40 +54,16 @@ type striped struct {
 const stripedBytes, stripedBlocks = 16 << 30, 4 << 30 / dedup.BlockSize
 
 func (s *striped) withPool(disks int64) error {
-	dir, err := os.MkdirTemp(s.dir, "stripes")
-	if err != nil {
-		return err
-	}
-	defer os.RemoveAll(dir)
-	c := lsfs.FormatConfig{Key: key}
-	for i := range disks {
-		c.Devices, c.Sizes = append(c.Devices, filepath.Join(dir, fmt.Sprint(i))), append(c.Sizes, stripedBytes/disks)
-	}
-	ctx, p := context.Background(), &s.pool
-	if err := lsfs.Format(ctx, c); err != nil {
-		return err
-	}
 	s.paced, s.written = nil, 0
-	if p.Store, err = lsfs.Open(ctx, lsfs.Config{Devices: c.Devices, Key: key, L1Bytes: 1 << 20, ScrubInterval: -1,
-		MetadataBytes: 1 << 30, OpenDevice: s.openDisk}); err != nil {
-		return err
-	}
-	if p.volume, err = p.CreateVolume(ctx, 1, stripedBlocks, [16]byte{1}); err == nil {
-		err = s.row()
-	}
-	return errors.Join(err, p.Close())
+	sizes := slices.Repeat([]int64{stripedBytes / disks}, int(disks))
+	return modelled{sizes: sizes, blocks: stripedBlocks, model: s.disk}.run(s.dir, &s.pool, s.row)
 }
 
-func (s *striped) openDisk(path string) (device.Device, error) {
-	d := &sparse{}
-	if _, err := d.open(path); err != nil {
-		return nil, err
-	}
-	d.stored = make([]bool, d.Size()/format.PageSize)
-	paced := devicetest.Pace(d)
+func (s *striped) disk(_ int, file device.Device) device.Device {
+	paced := devicetest.Pace(file)
 	paced.Sleep = sleepExactly
 	s.paced = append(s.paced, paced)
-	return paced, nil
+	return paced
 }
 
 // sleepExactly sleeps in a system call. A timer of Go may take a millisecond longer.

@@ -6,18 +6,14 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/twinsan/twinsan/dedup"
-	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
 	"github.com/twinsan/twinsan/lsfs/disks"
-	"github.com/twinsan/twinsan/lsfs/format"
 )
 
 // tiers measures writes to a pool of flash and rotating disks, after more was written than the flash holds.
@@ -30,7 +26,7 @@ func tiers(args []string) error {
 	f.Int64Var(&t.rate, "mib", 150, "MiB that a capacity disk transfers in a second")
 	f.DurationVar(&t.length, "time", 10*time.Second, "of each measurement, and of the writes before it")
 	_ = f.Parse(args)
-	fmt.Println("| writes, or reads | MiB/s | p99, ms | longest, ms | log on capacity | checkpoints for each GiB | garbage |")
+	fmt.Println("| load | MiB/s | p99, ms | longest, ms | log on capacity | checkpoints for each GiB | garbage |")
 	fmt.Println("| --- |" + strings.Repeat(" ---: |", 6))
 	if err := t.withPool(*dir, t.textRows); err != nil {
 		return err
@@ -55,44 +51,22 @@ const rotation = 8 * time.Millisecond
 
 // withPool makes a pool for some rows.
 func (t *tiered) withPool(parent string, rows func() error) error {
-	dir, err := os.MkdirTemp(parent, "tiers")
-	if err != nil {
-		return err
-	}
-	defer os.RemoveAll(dir)
-	c := lsfs.FormatConfig{Key: key, Devices: []string{filepath.Join(dir, "flash")}, Sizes: []int64{t.flash << 30},
-		Classes: []disks.Class{disks.Flash}}
-	for i := range t.disks {
-		c.Devices = append(c.Devices, filepath.Join(dir, fmt.Sprint(i)))
-		c.Sizes, c.Classes = append(c.Sizes, 6*t.flash<<10/t.disks<<20), append(c.Classes, disks.Capacity)
-	}
-	ctx, p := context.Background(), &t.pool
-	if err := lsfs.Format(ctx, c); err != nil {
-		return err
-	}
 	t.paced, t.blocks, t.written = nil, uint64(4*t.flash<<30)/dedup.BlockSize, 0
-	if p.Store, err = lsfs.Open(ctx, lsfs.Config{Devices: c.Devices, Key: key, L1Bytes: 1 << 20, ScrubInterval: -1,
-		MetadataBytes: 2 << 30, OpenDevice: t.openDisk}); err != nil {
-		return err
+	m := modelled{sizes: []int64{t.flash << 30}, classes: []disks.Class{disks.Flash}, blocks: t.blocks, model: t.disk}
+	for range t.disks {
+		m.sizes, m.classes = append(m.sizes, 6*t.flash<<10/t.disks<<20), append(m.classes, disks.Capacity)
 	}
-	if p.volume, err = p.CreateVolume(ctx, 1, t.blocks, [16]byte{1}); err == nil {
-		err = rows()
-	}
-	return errors.Join(err, p.Close())
+	return m.run(parent, &t.pool, rows)
 }
 
-func (t *tiered) openDisk(path string) (device.Device, error) {
-	d := &sparse{}
-	if _, err := d.open(path); err != nil {
-		return nil, err
+// disk makes all disks rotate, except the first.
+func (t *tiered) disk(n int, file device.Device) device.Device {
+	if n == 0 {
+		return file
 	}
-	d.stored = make([]bool, d.Size()/format.PageSize)
-	if filepath.Base(path) == "flash" {
-		return d, nil
-	}
-	paced := devicetest.Pace(d)
+	paced := devicetest.Pace(file)
 	t.paced = append(t.paced, paced)
-	return rotating{paced, &t.astray}, nil
+	return rotating{paced, &t.astray}
 }
 
 func (t *tiered) textRows() error {
