@@ -2,6 +2,7 @@ package lsfs
 
 import (
 	"bytes"
+	"errors"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -76,4 +77,19 @@ func TestScatteredReadsDelayNobody(t *testing.T) {
 		resync.Wait()
 		mustClose(t, s)
 	})
+}
+
+// TestScatteredReadsFail: the error of a capacity disk reaches a request with several reads.
+func TestScatteredReadsFail(t *testing.T) {
+	t.Parallel()
+	r := newTiers(t, 16<<20, 16<<20)
+	s := r.start()
+	v, _ := poured(t, s, 200)
+	emptyByCrew(s, withBlocks(s, disks.Flash), toMakeWay)
+	r.disks["capacity"].FailRange(devicetest.Read, 0, 16<<20, nil)
+	err := v.ReadChosen(t.Context(), 0, []uint32{0, 50, 199}, make([]dedup.Block, 3), make([]byte, 3*dedup.BlockSize))
+	if bad := (*CorruptError)(nil); !errors.As(err, &bad) || !bad.Refused() {
+		t.Errorf("the read ends with %v", err)
+	}
+	mustClose(t, s)
 }
