@@ -74,8 +74,8 @@ func (b *batch) plan() {
 }
 
 // bring copies an uncompressed block to the next free place for one, and returns the copy. Other blocks it returns as
-// they are, and so all without a plan. A block has left the processor's caches while it waited: checking the copy
-// fetches it from RAM only once.
+// they are. Without a call of plan it copies none. A block has left the processor's caches while it waited: checking
+// the copy fetches it from RAM only once.
 func (b *batch) bring(data []byte) []byte {
 	at := b.wholeAt + b.wholes*dedup.BlockSize
 	if len(data) != dedup.BlockSize || b.wholeAt == 0 || len(b.buf) < at+len(data) {

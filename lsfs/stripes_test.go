@@ -66,8 +66,8 @@ func pourAtOnce(t *testing.T, s *Store, writes int) {
 	}
 }
 
-// TestStripesRate: in virtual time, four disks are much faster than one, and no slower where a second flush does not
-// pay. Commits stay long, and segments are filled.
+// TestStripesRate: in virtual time, four disks are much faster than one. Commits stay long, and segments are filled.
+// With slow flushes most commits stay in the log: stripes alone would give 0.6 of the computed rate of one disk.
 func TestStripesRate(t *testing.T) {
 	oneClient(t)
 	const rate, writes, segment = 32 << 20, 2048, 2 << 20
