@@ -134,7 +134,7 @@ func TestIdentitiesAreNeverGivenTwice(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		err = v.resolve(context.Background(), rc, start, 8, func(i int, bid BID) bool {
+		err = v.resolve(context.Background(), rc, lookup{first: start, count: 8, have: func(i int, bid BID) bool {
 			if was, ok := given[bid]; ok {
 				t.Errorf("identity %x of block %d is given again to %d", uint64(bid), was, n+uint64(i))
 			}
@@ -143,7 +143,7 @@ func TestIdentitiesAreNeverGivenTwice(t *testing.T) {
 				reused++
 			}
 			return true
-		})
+		}})
 		s.letGo(rc)
 		s.giveBack(rc)
 		if err != nil || t.Failed() {

@@ -438,7 +438,7 @@ func (c core) readContext(blocks int) *readContext { return newContext(&c.fetche
 // reports it.
 func (c core) readIntoCache(rc *readContext, v *Volume, start uint64, count int) {
 	rc.to, rc.ended = target{first: start}, c.flights.ended.Load()
-	if v.resolve(context.Background(), rc, start, count, rc.cached) != nil {
+	if v.resolve(context.Background(), rc, lookup{first: start, count: count, have: rc.cached}) != nil {
 		return
 	}
 	c.stats.read.ahead.Add(int64(len(rc.blocks)))

@@ -117,9 +117,7 @@ func entriesOf(t *testing.T, s *Store, blocks int) map[int]format.Entry {
 	defer s.giveBack(rc)
 	list := map[int]format.Entry{}
 	for at := 0; at < blocks; at += readBlocks {
-		if err := s.Volume(1).resolve(ctx, rc, uint64(at), min(readBlocks, blocks-at), func(int, BID) bool {
-			return false
-		}); err != nil {
+		if err := s.Volume(1).resolve(ctx, rc, lookup{first: uint64(at), count: min(readBlocks, blocks-at), have: haveNone}); err != nil {
 			t.Fatal(err)
 		}
 		for i := range rc.blocks {

@@ -112,116 +112,12 @@ func (v *Volume) readStep(ctx context.Context, rc *readContext, off uint64, dst 
 	s := v.s
 	rc.to, rc.ended = makeTarget(off, dst), s.flights.ended.Load()
 	defer func() { rc.to = target{} }()
-	err := v.resolve(ctx, rc, rc.to.first, rc.to.blocks(), rc.cached)
+	err := v.resolve(ctx, rc, lookup{first: rc.to.first, count: rc.to.blocks(), have: rc.cached})
 	if err != nil || len(rc.blocks) == 0 {
 		return err
 	}
 	defer s.letGo(rc)
 	return s.fetchOnce(rc, v.id)
-}
-
-// resolve looks up the identities of count blocks at one instant, and calls have for each of them. Blocks for which
-// have returns false are listed in rc.blocks, except holes, and their segments are held until fetch releases them. A
-// resolve that fails holds nothing.
-func (v *Volume) resolve(ctx context.Context, rc *readContext, first uint64, count int,
-	have func(i int, bid BID) bool) error {
-	return v.resolveChosen(ctx, rc, first, count, nil, have)
-}
-
-// resolveChosen is resolve for the count blocks whose distances from first are in index; nil: adjacent ones.
-func (v *Volume) resolveChosen(ctx context.Context, rc *readContext, first uint64, count int, index []uint32,
-	have func(i int, bid BID) bool) error {
-	s := v.s
-	for {
-		if err := s.Failure(); err != nil {
-			return err
-		}
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-		rc.blocks, rc.missing = rc.blocks[:0], rc.missing[:0]
-		err := v.tryResolve(rc, first, count, index, have)
-		if err == nil && len(rc.missing) == 0 {
-			return nil
-		}
-		s.letGo(rc)
-		if err != nil {
-			return err
-		}
-		next := rc.missing[0]
-		if len(rc.missing) > 1 {
-			s.pg.Fetch(rc.missing)
-		}
-		if err := s.pg.Fault(next, false); err != nil {
-			return err
-		}
-	}
-}
-
-// tryResolve is one attempt of resolveChosen. It lists the pages that it lacks in rc.missing: after many small
-// overwrites each block may have its identity on another page.
-func (v *Volume) tryResolve(rc *readContext, first uint64, count int, index []uint32,
-	have func(i int, bid BID) bool) error {
-	s := v.s
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	span := uint64(count)
-	if index != nil {
-		span = uint64(index[count-1]) + 1
-	}
-	if err := v.present(first, span); err != nil {
-		return fmt.Errorf("read volume %d block %d+%d of %d: %w", v.id, first, span, v.size.Load(), err)
-	}
-	var data []byte
-	var missing uint32
-	shared, leafOf := false, ^uint64(0)
-	for i := range count {
-		if index != nil {
-			i = int(index[i])
-		}
-		no := first + uint64(i)
-		if no>>pages.WordShift != leafOf {
-			leafOf = no >> pages.WordShift
-			data, _, missing, _ = s.pg.Lookup(v.mapTree, pages.WordShift, no)
-			if rc.passing {
-				leaf, _, _, several := s.pg.LeafOf(v.mapTree, no)
-				shared = several || s.pg.Siblings(leaf).Any()
-			}
-		}
-		if missing != 0 {
-			rc.lacks(missing)
-			continue
-		}
-		bid := BID(0)
-		if data != nil {
-			bid = BID(format.Word(data, int(no)&(format.WordsPerPage-1)))
-		}
-		if have(i, bid) || bid == 0 {
-			continue
-		}
-		at, _, missing := s.entryOf(bid)
-		if missing != 0 {
-			rc.lacks(missing)
-		}
-		if len(rc.missing) > 0 {
-			continue // the next attempt locates the blocks, so that the first damaged one is reported first
-		}
-		if at == nil {
-			return s.damages.report(&CorruptError{What: "map", Device: noDevice, BID: bid, Volume: v.id,
-				Block: vol.BlockNo(no), Err: format.ErrInvalid})
-		}
-		rc.blocks = append(rc.blocks, located{index: i, bid: bid})
-		l := &rc.blocks[len(rc.blocks)-1]
-		format.ParseEntry(at, &l.e)
-		l.passing = rc.passing && !shared && format.EntryRefs(at) == 1
-		if !s.segs.Valid(l.e.Addr, uint32(l.e.Len)) || !readable(&l.e) {
-			rc.blocks = rc.blocks[:len(rc.blocks)-1]
-			return s.damages.report(&CorruptError{What: "identity", Device: noDevice, BID: bid, Volume: v.id,
-				Block: vol.BlockNo(no), Err: format.ErrInvalid})
-		}
-		s.segs.Hold(l.e.Addr)
-	}
-	return nil
 }
 
 // Fingerprints fills dst with the fingerprints of the blocks from start on, zero for holes.
@@ -235,7 +131,7 @@ func (v *Volume) Fingerprints(ctx context.Context, start vol.BlockNo, dst []dedu
 	for at := 0; at < len(dst); at += readBlocks {
 		n := min(readBlocks, len(dst)-at)
 		clear(dst[at : at+n])
-		if err := v.resolve(ctx, rc, uint64(start)+uint64(at), n, func(int, BID) bool { return false }); err != nil {
+		if err := v.resolve(ctx, rc, lookup{first: uint64(start) + uint64(at), count: n, have: haveNone}); err != nil {
 			return err
 		}
 		for i := range rc.blocks {

@@ -55,12 +55,12 @@ func (v *Volume) ReadChosen(ctx context.Context, start vol.BlockNo, index []uint
 		k, _ := slices.BinarySearch(index, uint32(distance))
 		return k
 	}
-	err = v.resolveChosen(ctx, rc, first, n, index, func(i int, bid BID) bool {
+	err = v.resolve(ctx, rc, lookup{first: first, count: n, index: index, have: func(i int, bid BID) bool {
 		if bid == 0 {
 			dst[place(i)] = dedup.Block{}
 		}
 		return false
-	})
+	}})
 	if err != nil {
 		return err
 	}

@@ -210,10 +210,14 @@ func (f *fetcher) giveBack(rc *readContext) {
 
 // letGo releases the segments of the listed blocks.
 func (f *fetcher) letGo(rc *readContext) {
-	for i := range rc.blocks {
-		f.segs.LetGo(rc.blocks[i].e.Addr)
-	}
+	f.letGoOf(rc.blocks)
 	rc.blocks = rc.blocks[:0]
+}
+
+func (f *fetcher) letGoOf(blocks []located) {
+	for i := range blocks {
+		f.segs.LetGo(blocks[i].e.Addr)
+	}
 }
 
 // fromCache puts a block into the target if that needs no I/O, and says whether it did.

@@ -46,7 +46,7 @@ func where(tb testing.TB, v *Volume, start, end uint64) (on [2]int) {
 	}
 	defer s.giveBack(rc)
 	for ; start < end; start++ {
-		if err := v.resolve(context.Background(), rc, start, 1, func(int, BID) bool { return false }); err != nil {
+		if err := v.resolve(context.Background(), rc, lookup{first: start, count: 1, have: haveNone}); err != nil {
 			tb.Fatal(err)
 		}
 		for i := range rc.blocks {
@@ -65,7 +65,7 @@ func forget(tb testing.TB, v *Volume, n int) {
 		tb.Fatal(err)
 	}
 	defer v.s.giveBack(rc)
-	if err := v.resolve(context.Background(), rc, 0, n, func(int, BID) bool { return false }); err != nil {
+	if err := v.resolve(context.Background(), rc, lookup{first: 0, count: n, have: haveNone}); err != nil {
 		tb.Fatal(err)
 	}
 	for i := range rc.blocks {
