@@ -23,7 +23,7 @@ type spindles struct {
 	met    atomic.Int64 // transfers of segments that began during another one on the same disk
 }
 
-type spindle struct {
+type watchedSpindle struct {
 	device.Device
 	all  *spindles
 	busy atomic.Int32
@@ -41,12 +41,12 @@ func startSpindles(t *testing.T) (*Store, *spindles) {
 			return paced, err
 		}
 		paced.Set(spindleRate, time.Millisecond)
-		return &spindle{Device: paced, all: all}, err
+		return &watchedSpindle{Device: paced, all: all}, err
 	}
 	return r.start(), all
 }
 
-func (d *spindle) transfer(f func([]byte, int64) error, p []byte, off int64) error {
+func (d *watchedSpindle) transfer(f func([]byte, int64) error, p []byte, off int64) error {
 	if format.SuperblockArea <= off {
 		if d.busy.Add(1) > 1 {
 			d.all.met.Add(1)
@@ -56,9 +56,11 @@ func (d *spindle) transfer(f func([]byte, int64) error, p []byte, off int64) err
 	return f(p, off)
 }
 
-func (d *spindle) ReadAt(p []byte, off int64) error { return d.transfer(d.Device.ReadAt, p, off) }
+func (d *watchedSpindle) ReadAt(p []byte, off int64) error {
+	return d.transfer(d.Device.ReadAt, p, off)
+}
 
-func (d *spindle) WriteAt(p []byte, off int64) error {
+func (d *watchedSpindle) WriteAt(p []byte, off int64) error {
 	if format.SuperblockArea <= off && format.RecordKind(p[format.CommitHeaderSize]) == format.RecordWrite {
 		d.all.logged.Add(1)
 	}

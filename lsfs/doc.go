@@ -34,7 +34,7 @@
 //	stream.go outlet.go          segments that are written beside the log
 //	pagereader.go parity.go      reading pages of metadata, and repairing them from parity
 //	readcontext.go fetch.go group.go flight.go  from identities to bytes; groups of cold blocks; one read for many
-//	seeks.go                     reads of capacity disks, which hold up no others
+//	seeks.go spindle.go          reads of capacity disks, which hold up no others
 //	damage.go failure.go         reports of damage; the error that stops the store
 //
 // # The core
@@ -59,6 +59,7 @@
 //	throttle.go admit.go reserve.go budget.go  free space, and operations that wait for it; RAM for metadata
 //	yield.go                     pauses of background work
 //	tenant.go lost.go            what package disks asks when the list of devices changes; devices that were given up
+//	resolve.go spots.go          from blocks of a volume to their places: for a read; for a tour
 //	volumes.go snapshot.go read.go repair.go extents.go pin.go devices.go  what callers see
 //
 // # Rooms above the core
@@ -79,7 +80,7 @@
 //	background.go duplicates.go mergemark.go  merging blocks that are stored twice
 //	scrub.go scrubpass.go        passes that verify all that is stored, and repair it; their phases:
 //	scrubpages.go refcheck.go scrubblocks.go scrubcommits.go scrubproof.go
-//	repairer.go repairwalk.go    finding intact copies of many damaged blocks, and their places. These come from:
+//	repairer.go repairwalk.go repairtour.go  finding intact copies of many damaged blocks. These come from:
 //	scrubrepair.go refetch.go repairchosen.go  a scrub; the cleaner, or a device that was given up; a read
 //	explain.go                   what the bytes of a pool are used for
 //	check.go checkrefs.go rest.go dump.go  verifying all counters while operations wait; printing the store for people

@@ -94,7 +94,7 @@ func (f *fetcher) fetch(rc *readContext, of origin, blocks []located,
 		f.waitingReads.Add(1)
 		defer f.waitingReads.Add(-1)
 	}
-	readErr := f.seeker.read(f.reads, rc.batch)
+	readErr := f.seeker.read(rc)
 	var failed error
 	for i := range blocks {
 		l := &blocks[i]

@@ -45,7 +45,7 @@ func (f *fetcher) fetchGroups(rc *readContext, of origin, blocks []located,
 	for len(blocks) > 0 {
 		n := rc.planGroups(blocks)
 		f.stats.read.device.Add(int64(len(rc.batch)))
-		readErr := f.seeker.read(f.reads, rc.batch)
+		readErr := f.seeker.read(rc)
 		for part := blocks[:n]; len(part) > 0; {
 			k := 1
 			for k < len(part) && sameGroup(&part[k].e, &part[0].e) {

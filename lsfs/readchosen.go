@@ -40,6 +40,8 @@ func (v *Volume) ReadChosen(ctx context.Context, start vol.BlockNo, index []uint
 		return err
 	}
 	defer s.giveBack(rc)
+	rc.copies = true
+	defer func() { rc.copies = false }()
 	first := uint64(start)
 	if index[n-1]-index[0] == uint32(n-1) {
 		// The blocks are adjacent: runs of uncompressed ones are read directly into buf.

@@ -85,6 +85,7 @@ type readContext struct {
 	block   [dedup.BlockSize]byte
 	to      target
 	ahead   bool   // nobody waits for it yet
+	copies  bool   // the read is for another node, or a backup
 	ended   uint64 // flights.ended, before the cache was asked
 	// hosts is odd while a host waits for the read, and rises with each such read. looked is its value at the last look
 	// (readers.stuck).

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"sync/atomic"
 	"time"
 
 	"github.com/twinsan/twinsan/lsfs/disks"
@@ -26,6 +27,9 @@ type refetcher struct {
 	found   signal // there may be more bad segments
 	life    context.Context
 	end     context.CancelFunc // of life
+
+	spots     atomic.Pointer[DonorSpots]
+	tourBytes int
 
 	tried   map[uint32]bool // bad segments that have had an attempt
 	fetched int64           // blocks of this attempt
@@ -163,10 +167,21 @@ func (k *refetcher) blocks(ctx context.Context, chosen func(format.Addr) bool) e
 		})
 		err := k.rest(ctx, 0, time.Since(began))
 		if err == nil && job.blocks.full() {
-			err = k.byPlace(ctx, job)
+			err = k.fetchAll(ctx, job)
 			clear(job.blocks)
 		}
 		if err != nil {
+			return err
+		}
+	}
+	return k.fetchAll(ctx, job)
+}
+
+// fetchAll attempts the blocks of a job, first those that lie scattered on the donor's disks.
+func (k *refetcher) fetchAll(ctx context.Context, job placeRepairs) error {
+	if spots := k.spots.Load(); spots != nil && len(job.blocks) > 0 {
+		t := repairTour{repairer: &k.repairer, job: job, spots: *spots, bytes: k.tourBytes}
+		if err := t.run(ctx); err != nil {
 			return err
 		}
 	}

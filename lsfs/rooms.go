@@ -41,7 +41,7 @@ func (r *rooms) furnish(s *Store, c *Config) {
 	r.furnishCleaner(s, c)
 	r.furnishMerger(s, c)
 	r.refetcher = refetcher{repairer: r.repairer(s), store: core{s}, members: s.members, segs: s.segs, news: s.news,
-		found: r.cleaner.badFound}
+		found: r.cleaner.badFound, tourBytes: s.cfg.tourBytes()}
 	r.refetcher.life, r.refetcher.end = context.WithCancel(context.Background())
 	r.explaining = make(chan struct{}, 1)
 }
@@ -172,7 +172,10 @@ func newTrimmer(s *Store) *trimmer {
 }
 
 // SetDonor sets the source of intact copies from other replicas. Until then blocks are repaired only from this node.
-func (s *Store) SetDonor(d Donor) { s.rooms().donor.Store(&d) }
+func (s *Store) SetDonor(d Donor, spots DonorSpots) {
+	s.rooms().refetcher.spots.Store(&spots)
+	s.rooms().donor.Store(&d)
+}
 
 // StartScrub begins a pass now, or continues an interrupted one. With fullSpeed the pass takes all the device time
 // that it can get. StartScrub does not wait.

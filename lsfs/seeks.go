@@ -11,44 +11,56 @@ import (
 
 // seeker reads blocks from capacity disks. After random writes a MiB takes up to 256 seeks there, and a resync or a
 // backup asks for many MiB at once: work for seconds. In one queue with all other reads it would hold up the reads of
-// metadata, and with them all writes.
-//
-// So these reads have a pool of their own. And requests with several reads take turns for a few places at each disk, so
-// that a short request waits only for a few seeks.
+// metadata, and with them all writes. So these reads have a pool of their own, and a spindle for each disk.
 type seeker struct {
-	mu     sync.Mutex
-	pool   *device.ReadPool // made at first use
-	places map[device.Device]chan struct{}
+	mu       sync.Mutex
+	pool     *device.ReadPool // made at first use
+	spindles map[*disks.Disk]*spindle
 }
 
-const (
-	// seeksMax is the number of places at a disk: enough for the disk to choose short seeks.
-	seeksMax = 16
-	// seekReaders bounds the threads of the pool, where there is no io_uring.
-	seekReaders = 64
-)
+// seekReaders bounds the threads of the pool, where there is no io_uring.
+const seekReaders = 64
 
-// of returns the pool, and the places of a disk.
-func (k *seeker) of(d device.Device) (*device.ReadPool, chan struct{}) {
+// of returns the spindle of a capacity disk.
+func (k *seeker) of(d *disks.Disk) *spindle {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.pool == nil {
-		k.pool, k.places = device.NewReadPool(seekReaders), map[device.Device]chan struct{}{}
+		k.pool, k.spindles = device.NewReadPool(seekReaders), map[*disks.Disk]*spindle{}
 	}
-	if k.places[d] == nil {
-		k.places[d] = make(chan struct{}, seeksMax)
+	if k.spindles[d] == nil {
+		k.spindles[d] = newSpindle(d, k.pool)
 	}
-	return k.pool, k.places[d]
+	return k.spindles[d]
 }
 
-// read is ReadPool.ReadBatch for reads in the order of their addresses. Those of flash go to the pool of that name.
-func (k *seeker) read(flash *device.ReadPool, batch []*device.Read) (err error) {
+// rotating lists the capacity disks that need seeks.
+func (k *seeker) rotating(segs *disks.Segments) []*disks.Disk {
+	all := segs.Disks()
+	found := make([]*disks.Disk, len(all))
+	var probes sync.WaitGroup
+	for i, d := range all {
+		if d.Class == disks.Capacity && !d.Lost() {
+			probes.Go(func() {
+				if k.of(d).rotates(segs) {
+					found[i] = d
+				}
+			})
+		}
+	}
+	probes.Wait()
+	return slices.DeleteFunc(found, func(d *disks.Disk) bool { return d == nil })
+}
+
+// read performs the batch of a context, whose reads are in the order of their addresses. Only copies are read in spans:
+// a host would wait for their buffers, and for bad sectors in their gaps.
+func (k *seeker) read(rc *readContext) (err error) {
+	batch, flash := rc.batch, rc.from.reads
 	if !slices.ContainsFunc(batch, seeks) {
 		return flash.ReadBatch(batch)
 	}
 	if len(batch) == 1 {
-		pool, _ := k.of(batch[0].Device)
-		return pool.ReadBatch(batch)
+		return k.of(batch[0].Device.(*disks.Disk)).pool.ReadBatch(batch)
 	}
 	var reading sync.WaitGroup
 	for rest := batch; len(rest) > 0; {
@@ -56,10 +68,13 @@ func (k *seeker) read(flash *device.ReadPool, batch []*device.Read) (err error) 
 		for n < len(rest) && rest[n].Device == rest[0].Device {
 			n++
 		}
-		if ofDisk := rest[:n]; seeks(rest[0]) {
-			reading.Go(func() { k.submit(ofDisk, &reading) })
-		} else {
+		switch ofDisk, d := rest[:n], rest[0].Device.(*disks.Disk); {
+		case !seeks(rest[0]):
 			reading.Go(func() { _ = flash.ReadBatch(ofDisk) }) // each read has its own error
+		case rc.copies:
+			reading.Go(func() { k.of(d).submitInSpans(rc.from.segs, ofDisk, &reading) })
+		default:
+			reading.Go(func() { k.of(d).submit(ofDisk, &reading) })
 		}
 		rest = rest[n:]
 	}
@@ -68,21 +83,6 @@ func (k *seeker) read(flash *device.ReadPool, batch []*device.Read) (err error) 
 		err = cmp.Or(err, r.Err)
 	}
 	return err
-}
-
-// submit starts reads of one disk, each when it has a place. reading counts them until they end.
-func (k *seeker) submit(reads []*device.Read, reading *sync.WaitGroup) {
-	pool, places := k.of(reads[0].Device)
-	done := func(*device.Read) {
-		<-places
-		reading.Done()
-	}
-	reading.Add(len(reads))
-	for _, r := range reads {
-		places <- struct{}{}
-		r.Done = done
-		pool.Submit(r)
-	}
 }
 
 // seeks says whether a read goes to a capacity disk.
@@ -95,5 +95,8 @@ func seeks(r *device.Read) bool {
 func (k *seeker) close() {
 	if k.pool != nil {
 		k.pool.Close()
+	}
+	for _, s := range k.spindles {
+		s.close()
 	}
 }

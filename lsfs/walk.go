@@ -58,6 +58,7 @@ func (w *leafWalk) close() { device.FreeAligned(w.buf) }
 func (w *leafWalk) eachLiveLeaf(ctx context.Context, holders []*Volume,
 	between func(holder int) (more bool, err error)) (err error) {
 	for n, v := range holders {
+		w.inside = w.inside[:0]
 		for i, more := uint64(0), true; i != lastSlot; {
 			if i, err = w.step(ctx, v, -1, i); err == nil {
 				more, err = between(n)
@@ -66,7 +67,6 @@ func (w *leafWalk) eachLiveLeaf(ctx context.Context, holders []*Volume,
 				return err
 			}
 		}
-		w.inside = w.inside[:0]
 	}
 	return nil
 }

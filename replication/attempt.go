@@ -2,6 +2,7 @@ package replication
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -21,14 +22,16 @@ type resync struct {
 	v    *Volume
 	peer NodeID
 
-	gate     chan struct{} // see takeOff
-	sending  chan struct{} // one slot for each chunk being sent
-	lost     lostBlocks
-	term     uint64      // of the volume
-	mirrored vol.Seq     // newest operation before the live stream to the replica
-	schedule schedule    // zero without a list of what the replica missed
-	rest     *unfinished // the work that is left; nil before it is known
-	calls    int         // with mu of the volume: calls that the replica has not answered
+	gate      chan struct{} // see takeOff
+	sending   chan struct{} // one slot for each chunk being sent
+	lost      lostBlocks
+	term      uint64      // of the volume
+	mirrored  vol.Seq     // newest operation before the live stream to the replica
+	schedule  schedule    // zero without a list of what the replica missed
+	rest      *unfinished // the work that is left; nil before it is known
+	tours     tourLength
+	chunkWork int64 // progress for a copied chunk: less than its bytes if blocks went ahead (Y14)
+	calls     int   // with mu of the volume: calls that the replica has not answered
 }
 
 const chunkBytes = wire.ChunkBlocks * blockSize
@@ -52,8 +55,9 @@ const chunkWait = 5 * time.Millisecond
 const gentleChunks = 1
 
 func newResync(v *Volume, peer NodeID, l *link.Link, epoch vol.Epoch) *resync {
-	return &resync{resyncState: resyncState{link: l, epoch: epoch}, v: v, peer: peer,
-		gate: make(chan struct{}, 1), sending: make(chan struct{}, sentChunks)}
+	return &resync{resyncState: resyncState{link: l, epoch: epoch}, v: v, peer: peer, chunkWork: chunkBytes,
+		tours: tourLength{most: longTour},
+		gate:  make(chan struct{}, 1), sending: make(chan struct{}, sentChunks)}
 }
 
 // tooLong is breakOff for a replica that takes too long to store a chunk.
@@ -72,6 +76,21 @@ func (s *resync) call(method wire.Method, meta, data []byte) (link.Reply, error)
 // callBulk is call beside the stream: see link.Link.CallBulk, also for head.
 func (s *resync) callBulk(method wire.Method, head, data []byte) (link.Reply, error) {
 	return s.callBy(s.link.CallBulk, method, head, data)
+}
+
+// lacking has the replica compare so many blocks, and returns the ascending index of the blocks that it needs.
+func (s *resync) lacking(method wire.Method, head []byte, blocks int) ([]uint32, error) {
+	rep, err := s.callBulk(method, head, nil)
+	if err != nil {
+		return nil, err
+	}
+	index, err := wire.DecodeIndex(rep.Meta)
+	for k, i := range index {
+		if int(i) >= blocks || k > 0 && i <= index[k-1] {
+			return nil, fmt.Errorf("%w: index %d", wire.ErrFrame, i)
+		}
+	}
+	return index, err
 }
 
 // callBy repeats a call that the EPOCH operation of this owner has overtaken: the replica has refused it (W2).
@@ -194,6 +213,11 @@ func (s *resync) places(now Instant) int32 {
 func (s *resync) begins(from vol.Seq, d difference, away *absence, resumed *unfinished) {
 	s.rest = &unfinished{replica: s.replica, process: s.link.Incarnation, term: s.term, from: from, seen: s.mirrored,
 		away: away, chunks: d.chunks, equal: make([]bool, len(d.chunks)), listed: slices.Clone(d.listed)}
+	if resumed != nil {
+		if s.rest.toured = resumed.toured; resumed.sent == 0 {
+			s.tours.most = shortTour
+		}
+	}
 	switch now := s.v.node.now(); {
 	case away == nil:
 	case resumed == nil:
@@ -216,7 +240,7 @@ func (s *resync) leave() {
 		s.v.missed.brokeOff(s.peer, u.seen)
 	}
 	u.dropDone()
-	u.until = s.schedule.until
+	u.until, u.sent = s.schedule.until, s.sent.Load()
 	s.v.owner.unfinished[s.peer] = u
 }
 

@@ -13,10 +13,12 @@ import (
 // how many it has open.
 func (n *Node) serveCall(l *link.Link, h wire.Header, meta, data []byte) error {
 	method := wire.Method(h.Flags)
-	if method == wire.Fetch {
+	switch method {
+	case wire.Fetch:
 		return n.takeFetch(l, h, meta, data)
-	}
-	if method == wire.TellState {
+	case wire.Spots:
+		return n.takeSpots(l, h, meta)
+	case wire.TellState:
 		return n.serveTellState(l, h, meta)
 	}
 	v := n.Volume(vol.ID(h.Volume))

@@ -133,22 +133,18 @@ func (s *resync) carry(j *chunkJob, live bool) error {
 		return err
 	}
 	chunkRooms.Put(j.room)
-	s.advance(chunkBytes)
+	s.advance(s.chunkWork)
 	return nil
 }
 
 // survey asks which blocks of the chunk the replica lacks, and reads them.
-func (j *chunkJob) survey(fps []dedup.Fingerprint) error {
+func (j *chunkJob) survey(fps []dedup.Fingerprint) (err error) {
 	s := j.s
 	if err := j.source.Fingerprints(s.ctx, j.start, fps); err != nil {
 		return err
 	}
 	j.sc.Fingerprints, j.sc.Index, j.sc.Blocks = fps, nil, nil
-	rep, err := s.callBulk(j.method(wire.SyncCompare, wire.SnapCompare), j.meta(), nil)
-	if err != nil {
-		return err
-	}
-	if j.sc.Index, err = wire.DecodeIndex(rep.Meta); err != nil {
+	if j.sc.Index, err = s.lacking(j.method(wire.SyncCompare, wire.SnapCompare), j.meta(), len(fps)); err != nil {
 		return err
 	}
 	return j.read()
@@ -157,16 +153,7 @@ func (j *chunkJob) survey(fps []dedup.Fingerprint) error {
 // read reads the contents that the index names, all of them at once.
 func (j *chunkJob) read() error {
 	r, index := j.room, j.sc.Index
-	if len(index) > len(j.sc.Fingerprints) {
-		return fmt.Errorf("%w: %d blocks are asked for in a chunk of %d", wire.ErrFrame, len(index),
-			len(j.sc.Fingerprints))
-	}
 	blocks := r.blocks[:len(index)]
-	for k, i := range index {
-		if int(i) >= len(j.sc.Fingerprints) || k > 0 && i <= index[k-1] {
-			return fmt.Errorf("%w: index %d", wire.ErrFrame, i)
-		}
-	}
 	var err error
 	if j.kept == nil {
 		err = j.s.readIntact(j.source, j.start, index, blocks, r.buf)

@@ -48,14 +48,18 @@ func (n *Node) serveFetch(l *link.Link, h wire.Header, fp dedup.Fingerprint, ind
 	l.Reply(h, meta, data)
 }
 
+// sourceOf returns a replica or snapshot of this node, or nil.
+func (n *Node) sourceOf(id vol.ID) chunkSource {
+	if c := n.pool.Copy(id); c != nil {
+		return c
+	}
+	return n.pool.Snapshot(id)
+}
+
 // storedAt reads blocks from a replica or snapshot here.
 func (n *Node) storedAt(id vol.ID, start vol.BlockNo, index []uint32) ([]dedup.Block, error) {
-	var source chunkSource
-	if c := n.pool.Copy(id); c != nil {
-		source = c
-	} else if s := n.pool.Snapshot(id); s != nil {
-		source = s
-	} else {
+	source := n.sourceOf(id)
+	if source == nil {
 		return nil, lsfs.ErrNotFound
 	}
 	blocks := make([]dedup.Block, len(index))

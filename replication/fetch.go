@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 
@@ -19,13 +20,17 @@ import (
 // Intact fetches blocks from any other nodes. Equal fingerprints mean equal content, so even a stale
 // replica is a safe source. Intact is the donor of the store (lsfs.Donor).
 func (n *Node) Intact(ctx context.Context, list []lsfs.Wanted) {
-	var links []*link.Link
-	for id := range *n.peers.Load() {
+	fetchWanted(n.donors(), list, ctx.Done())
+}
+
+// donors returns the links to other nodes, always in the same order.
+func (n *Node) donors() (links []*link.Link) {
+	for _, id := range slices.Sorted(maps.Keys(*n.peers.Load())) {
 		if l := n.linkTo(id); l != nil {
 			links = append(links, l)
 		}
 	}
-	fetchWanted(links, list, ctx.Done())
+	return links
 }
 
 // fetchWanted asks one node after the other for the blocks of a list that are still missing.
@@ -45,7 +50,7 @@ func fetchWanted(nodes []*link.Link, list []lsfs.Wanted, cancel <-chan struct{})
 
 // A call of fetchTogether asks for fetchBlocks at most, since the link's other frames wait behind its
 // answer. fetchCalls are under way at a time.
-const fetchBlocks, fetchCalls = 64, 4
+const fetchBlocks, fetchCalls = lsfs.DonorBlocks, 4
 
 // fetchTogether asks a node for the blocks at the first places of a list, with one call for many blocks
 // of a volume or snapshot: the node reads neighbours in one I/O. It takes the blocks that have the right
@@ -57,14 +62,17 @@ func fetchTogether(l *link.Link, list []*lsfs.Wanted, cancel <-chan struct{}) {
 		}
 		return p
 	}
-	slices.SortFunc(list, func(a, b *lsfs.Wanted) int {
-		return cmp.Or(cmp.Compare(place(a).Volume, place(b).Volume), cmp.Compare(place(a).Start, place(b).Start))
-	})
+	byVolume := func(a, b *lsfs.Wanted) int { return cmp.Compare(place(a).Volume, place(b).Volume) }
+	slices.SortStableFunc(list, byVolume) // neighbours in the list may be neighbours on the node's disks
 	var calls errgroup.Group
 	calls.SetLimit(fetchCalls)
 	for len(list) > 0 {
+		next := list[:min(len(list), fetchBlocks)]
+		slices.SortFunc(next, func(a, b *lsfs.Wanted) int {
+			return cmp.Or(byVolume(a, b), cmp.Compare(place(a).Start, place(b).Start))
+		})
 		first, index := place(list[0]), []uint32{0}
-		for _, w := range list[1:min(len(list), fetchBlocks)] {
+		for _, w := range next[1:] {
 			p := place(w)
 			if p.Volume != first.Volume || p.Start-first.Start > math.MaxUint32 {
 				break

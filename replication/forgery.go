@@ -157,12 +157,15 @@ func (f *forgery) begin(base vol.ID) error {
 func (f *forgery) fill(d *difference) error {
 	s, x := f.s, f.x
 	s.expect(int64(d.blocks()) * blockSize)
-	again, err := s.sendMissed(origin{x, x.ID(), x.Point().Seq}, d.listed)
+	from := origin{x, x.ID(), x.Point().Seq}
+	again, err := s.sendMissed(from, d.listed)
+	s.expect(int64(len(again)) * chunkBytes)
+	chunks := append(d.chunks, again...)
+	if s.chunkWork = chunkBytes; err == nil && f.byBlocks() {
+		err = s.sendScattered(from, x.Blocks(), chunks, new(uint32))
+	}
 	if err == nil {
-		s.expect(int64(len(again)) * chunkBytes)
-		err = s.eachChunk(append(d.chunks, again...), func(chunk uint32) error {
-			return s.copySnapshotChunk(x, chunk, f.live)
-		})
+		err = s.eachChunk(chunks, func(chunk uint32) error { return s.copySnapshotChunk(x, chunk, f.live) })
 	}
 	var bad *badBlock
 	if errors.As(err, &bad) {

@@ -1,14 +1,10 @@
 package replication
 
 import (
-	"cmp"
 	"errors"
-	"fmt"
 	"math"
 	"slices"
 	"sync"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs"
@@ -81,42 +77,21 @@ func (s *resync) narrow(d *difference, a *absence, resumed bool) {
 	mu.Unlock()
 }
 
-// orderedBlocks is how many missed blocks are put in the order of the log at a time. They take 24 bytes each.
-const orderedBlocks = 1 << 20
-
-// sendMissed sends the listed blocks in the order in which they are stored: hosts wrote them one after the other, so
-// one read brings a whole parcel, wherever its blocks are in the volume. It returns the chunks that have to be compared
-// too, because a block in them cannot be read, or cannot be sent in this way.
+// sendMissed sends the listed blocks. It returns the chunks that have to be compared too, because a block in them
+// cannot be read, or cannot be sent in this way.
 func (s *resync) sendMissed(from origin, list []chunkBlocks) (again []uint32, err error) {
-	g, ctx := errgroup.WithContext(s.ctx)
-	g.SetLimit(sentChunks)
+	if len(list) == 0 {
+		return nil, s.ctx.Err()
+	}
 	var mu sync.Mutex
-	send := func(blocks []vol.BlockNo) {
-		g.Go(func() error {
-			unsent, err := s.sendOrName(from, blocks)
-			mu.Lock()
-			again = append(again, unsent...)
-			mu.Unlock()
-			s.advance(int64(len(blocks)) * blockSize)
-			return err
-		})
-	}
-	for len(list) > 0 && ctx.Err() == nil {
-		var blocks []vol.BlockNo
-		for len(list) > 0 && len(blocks) < orderedBlocks {
-			blocks = list[0].blocks.list(list[0].chunk, blocks)
-			list = list[1:]
-		}
-		from.source.ByPlace(blocks)
-		for part := range slices.Chunk(blocks, wire.ChunkBlocks) {
-			if ctx.Err() != nil {
-				break
-			}
-			slices.Sort(part)
-			send(part)
-		}
-	}
-	err = cmp.Or(g.Wait(), s.ctx.Err()) // a cancelled ctx leaves blocks that were not sent
+	err = s.eachParcel(s.parcelsOf(from.source, list), func(blocks []vol.BlockNo) error {
+		unsent, err := s.sendOrName(from, blocks)
+		mu.Lock()
+		again = append(again, unsent...)
+		mu.Unlock()
+		s.advance(int64(len(blocks)) * blockSize)
+		return err
+	})
 	slices.Sort(again)
 	return slices.Compact(again), err
 }
@@ -124,12 +99,12 @@ func (s *resync) sendMissed(from origin, list []chunkBlocks) (again []uint32, er
 // sendOrName sends blocks as a parcel, or names their chunks if they have to be compared instead. If the owner cannot
 // read all of the blocks, only the chunks with unreadable ones are compared.
 func (s *resync) sendOrName(from origin, blocks []vol.BlockNo) (again []uint32, err error) {
-	err = s.sendParcel(&parcel{s: s, origin: from, blocks: blocks, sc: wire.SyncChunk{Version: from.point}})
+	err = s.sendParcel(from, blocks)
 	if err == nil && from.snapshot == 0 {
 		s.rest.delivered(blocks)
 	}
-	unread := errors.As(err, new(*badBlock)) || damaged(err)
-	if !unread && !errors.Is(err, link.ErrAgain) {
+	split := unread(err)
+	if !split && !errors.Is(err, link.ErrAgain) {
 		return nil, err
 	}
 	for i := 0; i < len(blocks); {
@@ -138,7 +113,7 @@ func (s *resync) sendOrName(from origin, blocks []vol.BlockNo) (again []uint32, 
 			j++
 		}
 		named := []uint32{uint32(chunk)}
-		if unread && j-i < len(blocks) {
+		if split && j-i < len(blocks) {
 			if named, err = s.sendOrName(from, blocks[i:j]); err != nil {
 				return nil, err
 			}
@@ -149,13 +124,17 @@ func (s *resync) sendOrName(from origin, blocks []vol.BlockNo) (again []uint32, 
 	return again, nil
 }
 
+// unread says whether a parcel has failed because the owner cannot read one of its blocks.
+func unread(err error) bool { return errors.As(err, new(*badBlock)) || damaged(err) }
+
 // sendParcel asks which blocks the replica lacks, reads them, and sends them.
-func (s *resync) sendParcel(p *parcel) error {
+func (s *resync) sendParcel(from origin, blocks []vol.BlockNo) (err error) {
 	if err := s.takeOff(); err != nil {
 		return err
 	}
 	defer s.flying.Add(-1)
 	s.v.node.throttle.charge(chunkCost)
+	p := &parcel{s: s, origin: from, blocks: blocks, sc: wire.SyncChunk{Version: from.point}}
 	p.room = chunkRooms.Get().(*chunkRoom)
 	p.sc.Fingerprints = p.room.fps[:len(p.blocks)]
 	p.source.Expect(p.blocks)
@@ -169,11 +148,8 @@ func (s *resync) sendParcel(p *parcel) error {
 		}
 		i = j
 	}
-	rep, err := s.callBulk(p.method(wire.MissedCompare, wire.SnapMissedCompare), p.meta(), nil)
+	p.sc.Index, err = s.lacking(p.method(wire.MissedCompare, wire.SnapMissedCompare), p.meta(), len(blocks))
 	if err != nil {
-		return err
-	}
-	if p.sc.Index, err = wire.DecodeIndex(rep.Meta); err != nil {
 		return err
 	}
 	if err = p.send(); errors.Is(err, link.ErrAgain) { // the replica has lost a block that it had
@@ -194,24 +170,17 @@ func (s *resync) sendParcel(p *parcel) error {
 // send reads the contents that the index names and has the replica store the parcel.
 func (p *parcel) send() error {
 	s, r, index := p.s, p.room, p.sc.Index
-	if len(index) > len(p.blocks) {
-		return fmt.Errorf("%w: %d blocks are asked for of %d", wire.ErrFrame, len(index), len(p.blocks))
-	}
 	blocks := r.blocks[:len(index)]
 	for k := 0; k < len(index); {
-		start := p.blocks[min(int(index[k]), len(p.blocks)-1)]
+		start := p.blocks[index[k]]
 		var within []uint32 // what one read takes: usually all
 		for _, i := range index[k:] {
-			if int(i) >= len(p.blocks) || p.blocks[i] < start || p.blocks[i]-start > math.MaxUint32 ||
-				(p.blocks[i] < lsfs.AnnexStart) != (start < lsfs.AnnexStart) {
+			if p.blocks[i]-start > math.MaxUint32 || (p.blocks[i] < lsfs.AnnexStart) != (start < lsfs.AnnexStart) {
 				break
 			}
 			within = append(within, uint32(p.blocks[i]-start))
 		}
 		end := k + len(within)
-		if end == k {
-			return fmt.Errorf("%w: index %d", wire.ErrFrame, index[k])
-		}
 		if err := s.readIntact(p.source, start, within, blocks[k:end], r.buf[k*blockSize:]); err != nil {
 			return err
 		}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs"
+	"github.com/twinsan/twinsan/lsfs/tour"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -71,6 +72,8 @@ type Copy interface {
 	// ByPlace sorts blocks by where they are stored, as far as it knows without I/O: blocks that follow each other
 	// then are read together. If it knows little, it leaves them as they are.
 	ByPlace(blocks []vol.BlockNo)
+	// Tour returns an empty tour of the rotating disks, or nil if none would pay. It and the tour may do I/O.
+	Tour() *tour.Tour
 	// Expect reads the metadata of blocks that will be asked for one by one. It only saves time.
 	Expect(blocks []vol.BlockNo)
 	// Fingerprints reads fingerprints, the zero value for holes.
@@ -136,6 +139,7 @@ type SnapshotCopy interface {
 	Fingerprints(ctx context.Context, start vol.BlockNo, dst []dedup.Fingerprint) error
 	ReadChosen(ctx context.Context, start vol.BlockNo, index []uint32, dst []dedup.Block, buf []byte) error
 	ByPlace(blocks []vol.BlockNo)
+	Tour() *tour.Tour
 	Expect(blocks []vol.BlockNo)
 	ChangedChunks(ctx context.Context, since vol.Seq) ([]uint32, error)
 	ChunkVersions(ctx context.Context, first uint32, dst []vol.Seq) error
@@ -207,6 +211,7 @@ type chunkSource interface {
 	Fingerprints(ctx context.Context, start vol.BlockNo, dst []dedup.Fingerprint) error
 	ReadChosen(ctx context.Context, start vol.BlockNo, index []uint32, dst []dedup.Block, buf []byte) error
 	ByPlace(blocks []vol.BlockNo)
+	Tour() *tour.Tour
 	Expect(blocks []vol.BlockNo)
 	ChunkVersions(ctx context.Context, first uint32, dst []vol.Seq) error
 	Repair(ctx context.Context, block vol.BlockNo, intact dedup.Block) error

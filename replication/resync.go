@@ -244,7 +244,13 @@ func (s *resync) transfer(c Copy, from vol.Seq, d difference) error {
 	again = append(left, again...)
 	s.rest.compares(again, c.Blocks())
 	s.expect(int64(len(again)) * chunkBytes)
-	return s.copyChunks(c, slices.Concat(d.chunks, again), true)
+	chunks := slices.Concat(d.chunks, again)
+	if from < s.mirrored && v.node.sendMissed.Load() { // as for a list (Y11)
+		if err := s.sendScattered(origin{source: c}, c.Blocks(), chunks, &s.rest.toured); err != nil {
+			return err
+		}
+	}
+	return s.copyChunks(c, chunks, true)
 }
 
 // join proposes the replica for the in-sync set as soon as it has everything (M4). From the start of

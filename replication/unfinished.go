@@ -25,6 +25,8 @@ type unfinished struct {
 	seen    vol.Seq     // the replica has stored the stream up to here: newer chunks are work again
 	away    *absence    // the list that has the other changes; nil: none was used
 	until   Instant     // end of the schedule, with a list
+	toured  uint32      // the scattered blocks of the chunks before this one have gone ahead (Y14)
+	sent    int64       // bytes, by the last attempt
 
 	mu     sync.Mutex    // guards the rest while chunks or parcels are under way
 	chunks []uint32      // chunks to compare, ascending

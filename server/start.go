@@ -31,7 +31,7 @@ func (n *Node) start(s *cluster.State) (*serving, error) {
 		DropSessions: n.dropSessions, Devices: n.deviceUse, Probe: n.probeLog,
 		Notebook: pool.MissedLog{Dir: n.config.DataDir},
 	})
-	n.store.SetDonor(out.replication.Intact)
+	n.store.SetDonor(out.replication.Intact, out.replication.Spots)
 	out.scsi = scsi.New(scsi.Config{Backend: out.replication, NodePort: uint16(self), PortGroup: uint16(self),
 		TargetName: n.id.Target, Logger: n.log})
 	out.target, err = iscsi.New(iscsi.Config{

@@ -80,6 +80,10 @@ const (
 	// Clear makes holes of whole chunks (Y13). Meta: their new version, u64. Data: the chunks, as in the reply to
 	// Changed. Reply: the cleared chunks, in the same form. Only in clusters of feature level 14 and up.
 	Clear Method = 27
+	// Spots asks where blocks are stored. Meta: Places, then the id of a volume or snapshot, u64. Reply: a u64 for each
+	// block (tour.Spot), or nothing if the order of reads does not matter. The header names no volume, so programs that
+	// do not know the method answer StatusAbsent.
+	Spots Method = 28
 )
 
 // Status of a Reply, in the frame's Flags.

@@ -70,14 +70,15 @@ var allowed = map[string][]string{
 	"server/sitecert": {"server/config"},
 
 	"replication": {"replication/link", "replication/pace", "replication/reign", "replication/wire", "lsfs",
-		"dedup", "vol"},
+		"lsfs/tour", "dedup", "vol"},
 	"replication/link":  {"replication/reign", "replication/wire", "dedup"},
 	"replication/pace":  {"replication/reign", "replication/wire"},
 	"replication/reign": {"vol"},
 	"replication/wire":  {"lsfs", "dedup", "vol"},
 
 	"lsfs": {"lsfs/catalogue", "lsfs/pages", "lsfs/disks", "lsfs/format", "lsfs/device", "dedup", "cache",
-		"prefetch", "vol"},
+		"lsfs/tour", "prefetch", "vol"},
+	"lsfs/tour":      {"vol"},
 	"lsfs/pages":     {"lsfs/format", "lsfs/device", "prefetch"},
 	"lsfs/disks":     {"lsfs/format", "lsfs/device", "dedup", "prefetch"},
 	"lsfs/catalogue": {"dedup"},

@@ -5,6 +5,7 @@ import (
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs"
+	"github.com/twinsan/twinsan/lsfs/tour"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -28,6 +29,21 @@ func (c *localCopy) ReadChosen(_ context.Context, start vol.BlockNo, index []uin
 
 // Expect does nothing: all metadata is in memory.
 func (c *localCopy) Expect([]vol.BlockNo) {}
+
+// Tour has all blocks anywhere on two rotating disks and on flash, every other time. It is full at once.
+func (c *localCopy) Tour() *tour.Tour {
+	random := c.s.w.storeRandom
+	if random.chance(0.5) {
+		return nil
+	}
+	return tour.New(func(blocks []vol.BlockNo) []tour.Spot {
+		spots := make([]tour.Spot, len(blocks))
+		for i := range spots {
+			spots[i] = tour.At(uint16(random.n(3)), uint64(random.n(1<<16)))
+		}
+		return spots
+	}, 1)
+}
 
 // ByPlace puts blocks into any order: nothing may depend on it.
 func (c *localCopy) ByPlace(blocks []vol.BlockNo) {

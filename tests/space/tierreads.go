@@ -16,8 +16,8 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// resyncRow reads the volume as a resync of everything does: in order, 16 chunks at a time.
-func (t *tiered) resyncRow(name string) error {
+// chunkRow reads the volume in its own order, 16 chunks at a time, as a backup does.
+func (t *tiered) chunkRow(name string) error {
 	var chunks atomic.Uint64
 	index := make([]uint32, lsfs.ChunkBlocks)
 	for i := range index {
@@ -26,6 +26,32 @@ func (t *tiered) resyncRow(name string) error {
 	return t.readRow(name, 16, len(index), nil, func(buf []byte) error {
 		start := vol.BlockNo(chunks.Add(1) * lsfs.ChunkBlocks % t.blocks)
 		return t.pool.volume.ReadChosen(context.Background(), start, index, make([]dedup.Block, len(index)), buf)
+	})
+}
+
+// tourRow reads one chunk in so many as a resync of scattered blocks does: in the order of the disks.
+func (t *tiered) tourRow(name string, oneIn uint64) error {
+	t.pace(t.rate<<20, rotation)
+	order := t.pool.volume.Tour()
+	if order == nil {
+		return errors.New("the store finds no rotating disk")
+	}
+	for start := uint64(0); start < t.blocks; start += oneIn * lsfs.ChunkBlocks {
+		blocks := make([]vol.BlockNo, lsfs.ChunkBlocks)
+		for i := range blocks {
+			blocks[i] = vol.BlockNo(start) + vol.BlockNo(i)
+		}
+		order.Add(blocks, order.Locate(blocks))
+	}
+	parts := slices.Collect(order.Take(lsfs.ChunkBlocks))
+	parts = slices.DeleteFunc(parts, func(p []vol.BlockNo) bool { return len(p) < lsfs.ChunkBlocks })
+	var taken atomic.Uint64
+	return t.readRow(name, 16, lsfs.ChunkBlocks, nil, func(buf []byte) error {
+		var index []uint32
+		for _, b := range parts[taken.Add(1)%uint64(len(parts))] {
+			index = append(index, uint32(b))
+		}
+		return t.pool.volume.ReadChosen(context.Background(), 0, index, make([]dedup.Block, len(index)), buf)
 	})
 }
 

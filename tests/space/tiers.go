@@ -110,7 +110,7 @@ func (t *tiered) plainRows() error {
 	if t.write(t.inOrder, func() bool { return t.blocks <= t.written }); t.load.failed != nil {
 		return t.load.failed
 	}
-	if err := t.resyncRow("reads of a resync"); err != nil {
+	if err := t.chunkRow("reads in order"); err != nil {
 		return err
 	}
 	t.load = newLoad(&t.pool, 32)
@@ -122,7 +122,8 @@ func (t *tiered) plainRows() error {
 	}
 	t.write(random, func() bool { return 2*t.blocks <= t.written })
 	return errors.Join(t.row("at random, after long use", random), t.hostRow("reads at random beside them", random),
-		t.hostRow("reads at random alone", nil), t.resyncRow("reads of a resync, after long use"))
+		t.hostRow("reads at random alone", nil), t.chunkRow("reads in order, after long use"),
+		t.tourRow("reads of a resync, after long use", 1), t.tourRow("the same, a tenth of the data", 10))
 }
 
 func (t *tiered) inOrder() uint64 { return t.written % t.blocks }
