@@ -97,7 +97,7 @@ func (s *Store) check(ctx context.Context, blocks bool) (r *Report, err error) {
 	err = core{s}.atRest(func(st *resting) error {
 		k := newChecker(core{s}, st)
 		if blocks {
-			k.prover, k.list = newProver(s.segs, s.cfg.Key, s.news.Logger), make([]suspect, 0, 512)
+			k.prover, k.list = newProver(s.segs, s.reads, s.cfg.Key, s.news.Logger), make([]suspect, 0, 512)
 			defer k.prover.close()
 		}
 		r = k.r

@@ -73,13 +73,14 @@
 //	cleaner.go victims.go stall.go  when to clean, and which segments; deciding that the pool is full
 //	emptying.go mover.go         moving all live data out of a segment
 //	crew.go heads.go             more movers, which keep all capacity disks busy
+//	written.go                   which blocks were written to a segment
 //	segmentread.go unread.go     reading a segment, around its bad sectors; trying again later
 //	cold.go recompress.go        compressing cold blocks anew, eight at a time
 //	tier.go flashscan.go drain.go  blocks that move between classes of devices, or leave a device
 //	trim.go                      freeing the blocks behind new ends, and of deleted volumes and snapshots
 //	background.go duplicates.go mergemark.go  merging blocks that are stored twice
 //	scrub.go scrubpass.go        passes that verify all that is stored, and repair it; their phases:
-//	scrubpages.go refcheck.go scrubblocks.go scrubcommits.go scrubproof.go
+//	scrubpages.go refcheck.go scrubblocks.go scrubsegments.go scrubcommits.go scrubproof.go
 //	repairer.go repairwalk.go repairtour.go  finding intact copies of many damaged blocks. These come from:
 //	scrubrepair.go refetch.go repairchosen.go  a scrub; the cleaner, or a device that was given up; a read
 //	explain.go                   what the bytes of a pool are used for

@@ -470,7 +470,7 @@ func TestGroupThatIsNone(t *testing.T) {
 	for list[at].Addr == 0 {
 		at++
 	}
-	buf, p := make([]byte, dedup.BlockSize), newProver(s.segs, s.cfg.Key, s.news.Logger)
+	buf, p := make([]byte, dedup.BlockSize), newProver(s.segs, s.reads, s.cfg.Key, s.news.Logger)
 	defer p.close()
 	for name, change := range map[string]func(e *format.Entry){
 		"index":    func(e *format.Entry) { e.Index = dedup.PackedBlocks },

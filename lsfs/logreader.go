@@ -41,9 +41,13 @@ func (r *logReader) bytes(segment, off, n uint32) ([]byte, error) {
 		}
 		want := min(max(roundUp(off+n-from), ahead), r.disk.segs.Bytes-from)
 		d, at := r.disk.segs.Locate(format.MakeAddr(segment, from))
+		have := uint32(0)
+		if r.segment == segment && r.off == from {
+			have = r.n // reading it again may take a turn of the disk
+		}
 		r.n = 0
-		if err := d.ReadAt(r.buf[:want], at); err != nil && (errors.Is(err, disks.ErrLost) || r.ahead != 0 ||
-			!r.readPages(d, r.buf[:want], at)) {
+		err := d.ReadAt(r.buf[have:want], at+int64(have))
+		if err != nil && (errors.Is(err, disks.ErrLost) || r.ahead != 0 || !r.readPages(d, r.buf[:want], at)) {
 			return nil, fmt.Errorf("read the log: %w", err)
 		}
 		r.segment, r.off, r.n = segment, from, want

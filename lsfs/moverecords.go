@@ -218,22 +218,7 @@ func (c *mover) members(n uint32, r format.Record, from, to int) error {
 // blocks calls f for each block that was written to the segment that was read, in order, whether it lives or not.
 func (c *mover) blocks(n uint32, f func(b BID, length uint16, enc dedup.Encoding)) {
 	_ = c.records(n, func(_ uint32, _ format.Addr, r format.Record) error { // contents meets the error again
-		switch r.Kind {
-		case format.RecordWrite, format.RecordCopy:
-			var e format.BlockEntry
-			for i := range int(r.Op().Count) {
-				if r.Block(i, &e); e.BID != 0 && !e.Ref && e.Addr.Segment() == n {
-					f(BID(e.BID), e.Len, e.Encoding)
-				}
-			}
-		case format.RecordMove:
-			var m format.Move
-			for i := range r.Count() {
-				if r.Move(i, &m); m.New.Segment() == n {
-					f(BID(m.BID), m.Len, m.Encoding)
-				}
-			}
-		}
+		eachWritten(r, n, f)
 		return nil
 	})
 }

@@ -1,6 +1,7 @@
 package lsfs
 
 import (
+	"cmp"
 	"errors"
 	"log/slog"
 	"slices"
@@ -28,12 +29,15 @@ type suspect struct {
 // checksum and fingerprint. It is for one goroutine.
 type prover struct {
 	segs   *disks.Segments
+	pool   *device.ReadPool
 	logger *slog.Logger
 
 	buf   []byte // aligned
 	alone []byte // for one block, or a group
 	red   *dedup.Reducer
 	runs  []proverRun
+	reads [proverReads]device.Read
+	batch [proverReads]*device.Read
 	plain [dedup.BlockSize]byte
 	// The group that was decoded last. Its stored bytes are in buf or in alone.
 	opened opened
@@ -42,8 +46,8 @@ type prover struct {
 
 // proverRun is one read: blocks [from, to) of the list, from off to end of their segment.
 type proverRun struct {
-	from, to int
-	off, end uint32
+	from, to          int
+	segment, off, end uint32
 }
 
 const (
@@ -51,11 +55,13 @@ const (
 	proverBytes = 512 << 10
 	// proverGap is the largest gap between two blocks that one read spans.
 	proverGap = 32 << 10
+	// proverReads are at flash disks at once. After random writes each block takes a read of its own.
+	proverReads = 16
 )
 
-func newProver(segs *disks.Segments, key dedup.Key, logger *slog.Logger) *prover {
-	p := &prover{segs: segs, logger: logger, buf: device.AlignedBuffer(proverBytes + (2+groupPages)*format.PageSize),
-		red: dedup.NewReducer(key)}
+func newProver(segs *disks.Segments, pool *device.ReadPool, key dedup.Key, logger *slog.Logger) *prover {
+	p := &prover{segs: segs, pool: pool, logger: logger, red: dedup.NewReducer(key),
+		buf: device.AlignedBuffer(proverBytes + (2+groupPages)*format.PageSize)}
 	p.alone = p.buf[proverBytes+2*format.PageSize:]
 	return p
 }
@@ -66,15 +72,36 @@ func (p *prover) close() { device.FreeAligned(p.buf) }
 // wrong, with the checksum of the bytes found there. It sorts the list by address, so that a group is decoded once for
 // all its members. The caller keeps the segments from being reused.
 func (p *prover) prove(list []suspect, bad func(l *suspect, found uint32, why error)) (total int) {
-	slices.SortFunc(list, func(a, b suspect) int {
-		switch {
-		case a.e.Addr < b.e.Addr:
-			return -1
-		case a.e.Addr > b.e.Addr:
-			return 1
+	slices.SortFunc(list, func(a, b suspect) int { return cmp.Compare(a.e.Addr, b.e.Addr) })
+	p.plan(list, bad)
+	var reads []*device.Read
+	for k, r := range p.runs {
+		if len(reads) == 0 {
+			reads = p.readRuns(p.runs[k:])
 		}
-		return 0
-	})
+		read := reads[0]
+		reads, p.within = reads[1:], format.Entry{}
+		total += len(read.P)
+		for i := r.from; i < r.to; i++ {
+			l := &list[i]
+			if read.Err == nil && p.right(&l.e, read.P[l.e.Addr.Offset()-r.off:][:l.e.Len]) == nil {
+				continue
+			}
+			// Read the block again, alone: the transfer may have been at fault, and not the device.
+			stored, why := p.read(l)
+			if why == nil {
+				p.logger.Warn("a block was wrong once and right when read again", "bid", l.bid, "device",
+					read.Device.Path())
+				continue
+			}
+			bad(l, dedup.Sum(stored), why)
+		}
+	}
+	return total
+}
+
+// plan divides a sorted list into runs. It calls bad for the blocks whose identities make no sense.
+func (p *prover) plan(list []suspect, bad func(l *suspect, found uint32, why error)) {
 	p.runs = p.runs[:0]
 	for i := range list {
 		l := &list[i]
@@ -86,35 +113,32 @@ func (p *prover) prove(list []suspect, bad func(l *suspect, found uint32, why er
 		end := roundUp(l.e.Addr.Offset() + uint32(l.e.Len))
 		if n := len(p.runs); n > 0 {
 			r := &p.runs[n-1]
-			if list[r.from].e.Addr.Segment() == l.e.Addr.Segment() && r.to == i && off <= r.end+proverGap &&
-				end-r.off <= proverBytes {
+			if r.segment == l.e.Addr.Segment() && r.to == i && off <= r.end+proverGap && end-r.off <= proverBytes {
 				r.to, r.end = i+1, max(r.end, end)
 				continue
 			}
 		}
-		p.runs = append(p.runs, proverRun{i, i + 1, off, end})
+		p.runs = append(p.runs, proverRun{i, i + 1, l.e.Addr.Segment(), off, end})
 	}
-	for _, r := range p.runs {
-		buf := p.buf[:r.end-r.off]
-		p.within = format.Entry{}
-		d, at := p.segs.Locate(format.MakeAddr(list[r.from].e.Addr.Segment(), r.off))
-		err := d.ReadAt(buf, at)
-		total += len(buf)
-		for i := r.from; i < r.to; i++ {
-			l := &list[i]
-			if err == nil && p.right(&l.e, buf[l.e.Addr.Offset()-r.off:][:l.e.Len]) == nil {
-				continue
-			}
-			// Read the block again, alone: the transfer may have been at fault, and not the device.
-			stored, why := p.read(l)
-			if why == nil {
-				p.logger.Warn("a block was wrong once and right when read again", "bid", l.bid, "device", d.Path())
-				continue
-			}
-			bad(l, dedup.Sum(stored), why)
+}
+
+// readRuns reads the first of some runs into buf, and on flash further ones beside it.
+func (p *prover) readRuns(runs []proverRun) []*device.Read {
+	batch, room := p.batch[:0], p.buf[:proverBytes]
+	for i, r := range runs[:min(len(runs), proverReads)] {
+		read, n := &p.reads[i], int(r.end-r.off)
+		read.Device, read.Off = p.segs.Locate(format.MakeAddr(r.segment, r.off))
+		if i > 0 && (len(room) < n || seeks(read) || seeks(batch[0])) {
+			break
 		}
+		read.P, room, batch = room[:n], room[n:], append(batch, read)
 	}
-	return total
+	if first := batch[0]; len(batch) == 1 { // no seek may hold up the pool
+		first.Err = first.Device.ReadAt(first.P, first.Off)
+	} else {
+		_ = p.pool.ReadBatch(batch) // each read has its own error
+	}
+	return batch
 }
 
 // read reads and verifies one block by itself. stored is valid until the next call.

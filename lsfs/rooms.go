@@ -67,7 +67,8 @@ func (r *rooms) furnishScrub(s *Store, c *Config) {
 	p.pages = pageScrub{core: inside, pass: pass, segs: s.segs, news: news}
 	p.repairs = scrubRepairs{repairer: r.repairer(s), mark: inside.markDamaged, pass: pass, segs: s.segs, news: news,
 		lost: &s.lost}
-	p.blocks = blockScrub{core: inside, pass: pass, segs: s.segs, news: news, repairs: &p.repairs, key: c.Key}
+	p.blocks = blockScrub{core: inside, pass: pass, segs: s.segs, news: news, repairs: &p.repairs, reads: s.reads,
+		key: c.Key}
 	b := &p.blocks
 	p.refs = refCheck{core: inside, pass: pass, segs: s.segs, news: news, doubts: &s.doubts, lost: &s.lost,
 		dead: p.repairs.remember, least: windowLeast}
@@ -76,7 +77,7 @@ func (r *rooms) furnishScrub(s *Store, c *Config) {
 		ScrubSuperblocks: p.pages.superblocks,
 		ScrubPages:       p.pages.pages,
 		ScrubReferences:  p.refs.references,
-		ScrubBlocks:      b.blocks,
+		ScrubBlocks:      func(ctx context.Context) error { return scrubBlocks(ctx, b, inside) },
 		ScrubCommits:     p.commits.commits,
 	}
 	k.begin, k.settle, k.checkpoint = p.repairs.begin, p.repairs.settle, inside.checkpoint

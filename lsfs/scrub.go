@@ -10,8 +10,9 @@ import (
 
 // A scrub reads everything that is in use from the devices, past all caches, and proves it: superblocks, root, page
 // directory, pages of metadata (scrubpages.go), reference counts against the maps (refcheck.go), each stored block
-// against its checksum and its fingerprint (scrubblocks.go), and the headers of commits (scrubcommits.go). It repairs
-// metadata from copies and parity, blocks from RAM or from another replica, and counters from the maps.
+// against its checksum and its fingerprint (scrubblocks.go, scrubsegments.go), and the headers of commits
+// (scrubcommits.go). It repairs metadata from copies and parity, blocks from RAM or from another replica, and counters
+// from the maps.
 //
 //	waiting -(due, or Start)-> superblocks -> pages -> references -> blocks -> commits -> waiting
 //	   ^--------------------------- Stop, from anywhere ----------------------------+

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/twinsan/twinsan/dedup"
+	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/lsfs/format"
 	"github.com/twinsan/twinsan/vol"
@@ -21,9 +22,11 @@ type blockScrub struct {
 	news    news
 	repairs *scrubRepairs
 
+	reads  *device.ReadPool
 	key    dedup.Key
-	prover *prover // made at first use
-	list   []suspect
+	prover *prover   // made at first use
+	list   []suspect // the next portion
+	stored uint64    // blocks of the pool, for the progress
 }
 
 // blockStore is what a scrub of blocks needs of the store.
@@ -40,7 +43,7 @@ type blockStore interface {
 // open returns the prover, and makes it at first use.
 func (k *blockScrub) open() *prover {
 	if k.prover == nil {
-		k.prover = newProver(k.segs, k.key, k.news.Logger)
+		k.prover = newProver(k.segs, k.reads, k.key, k.news.Logger)
 	}
 	return k.prover
 }
@@ -52,48 +55,56 @@ func (k *blockScrub) close() {
 	}
 }
 
-// blocks reads the stored blocks, in the order of identities, which is nearly that of the log. It stops at the present
-// end of the identities: hosts may add blocks faster than a pass reads them.
-func (k *blockScrub) blocks(ctx context.Context) error {
-	end, stored := pageUp(k.core.entriesEnd()), k.core.storedBlocks()
-	for i := k.pass.next(); i < end; {
-		k.list = k.list[:0]
+// byIdentity reads the blocks from slot i on for which want returns true; want runs under the read lock. It stops at
+// the present end of the identities: hosts may add blocks faster than a pass reads them. place returns where a pass
+// goes on that is interrupted before a slot.
+func (k *blockScrub) byIdentity(ctx context.Context, i uint64, want func(l *suspect) bool,
+	place func(slot uint64) uint64) error {
+	for end := pageUp(k.core.entriesEnd()); i < end; {
+		began := time.Now()
 		var unread error
-		for bytes := 0; bytes < proverBytes && i < end && unread == nil; {
+		for bytes := 0; bytes < proverBytes && i < end && unread == nil; bytes += format.PageSize {
 			// An unreadable page, with its 64 identities, counts in the phase for pages. There may be many of them: the
 			// pass can be stopped at each.
-			i, _, unread = k.core.entriesAt(i, func(page []byte, _ uint64) { bytes += k.hold(BID(i), page) })
+			i, _, unread = k.core.entriesAt(i, func(page []byte, _ uint64) { bytes += k.hold(BID(i), page, want) })
 		}
-		start := time.Now()
-		n := k.prove(ctx, k.list)
-		for j := range k.list {
-			if l := &k.list[j]; !l.nowhere {
-				k.segs.LetGo(l.e.Addr)
-			}
-		}
-		if err := k.storeWell(ctx, k.list); err != nil {
-			return err
-		}
-		var read uint64
-		k.pass.note(func(r *ScrubResult) { r.Blocks += uint64(len(k.list)); read = r.Blocks })
-		took := time.Since(start)
-		if k.repairs.due() { // before the rest, which takes hours after many refused reads
-			if err := k.repairs.settle(ctx); err != nil {
-				return err
-			}
-		}
-		k.pass.pin(len(k.repairs.waiting) > 0)
-		k.pass.at(min(i, end), progress(read, stored, doneReferences, doneBlocks))
-		if err := k.pass.throttle(ctx, n, took); err != nil {
+		if err := k.portion(ctx, began, place(min(i, end))); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// hold lists the blocks of a page of identities and holds their segments. It returns their stored bytes. The caller has
-// Store.mu.
-func (k *blockScrub) hold(first BID, page []byte) (bytes int) {
+// portion proves the listed blocks, releases their segments and empties the list. Then the pass rests for its work
+// since began. An interrupted pass goes on at next.
+func (k *blockScrub) portion(ctx context.Context, began time.Time, next uint64) error {
+	list := k.list
+	k.list = k.list[:0]
+	n := k.prove(ctx, list)
+	for j := range list {
+		if l := &list[j]; !l.nowhere {
+			k.segs.LetGo(l.e.Addr)
+		}
+	}
+	if err := k.storeWell(ctx, list); err != nil {
+		return err
+	}
+	var read uint64
+	k.pass.note(func(r *ScrubResult) { r.Blocks += uint64(len(list)); read = r.Blocks })
+	took := time.Since(began)
+	if k.repairs.due() { // before the rest, which takes hours after many refused reads
+		if err := k.repairs.settle(ctx); err != nil {
+			return err
+		}
+	}
+	k.pass.pin(len(k.repairs.waiting) > 0)
+	k.pass.at(next, progress(read, k.stored, doneReferences, doneBlocks))
+	return k.pass.throttle(ctx, n, took)
+}
+
+// hold lists the wanted blocks of a page of identities and holds their segments. It returns their stored bytes. The
+// caller has Store.mu.
+func (k *blockScrub) hold(first BID, page []byte, want func(l *suspect) bool) (bytes int) {
 	for n := 0; page != nil && n < format.EntriesPerPage; n++ {
 		e := format.EntryAt(page, n)
 		if format.EntryAddr(e) == 0 {
@@ -102,7 +113,11 @@ func (k *blockScrub) hold(first BID, page []byte) (bytes int) {
 		k.list = append(k.list, suspect{bid: identityAt(first, n, e)})
 		l := &k.list[len(k.list)-1]
 		format.ParseEntry(e, &l.e)
-		if l.nowhere = !k.segs.Valid(l.e.Addr, uint32(l.e.Len)) || l.e.Len == 0; l.nowhere {
+		if l.nowhere = !placed(k.segs, &l.e); !want(l) {
+			k.list = k.list[:len(k.list)-1]
+			continue
+		}
+		if l.nowhere {
 			continue
 		}
 		k.segs.Hold(l.e.Addr)
@@ -111,6 +126,11 @@ func (k *blockScrub) hold(first BID, page []byte) (bytes int) {
 		}
 	}
 	return bytes
+}
+
+// placed says whether an identity names a place of the pool.
+func placed(segs *disks.Segments, e *format.Entry) bool {
+	return e.Len > 0 && segs.Valid(e.Addr, uint32(e.Len))
 }
 
 // prove reads blocks whose segments are held, and repairs the damaged ones. It returns the bytes that it read.

@@ -38,7 +38,7 @@ func TestScrubStopsAtUnreadable(t *testing.T) {
 	k := &blockScrub{core: &unreadStore{tb: t}, pass: pass, news: news{slog.New(slog.DiscardHandler), func(Event) {}},
 		repairs: &scrubRepairs{}}
 	defer k.close()
-	if err := k.blocks(ctx); !errors.Is(err, context.Canceled) {
+	if err := scrubBlocks(ctx, k, nil); !errors.Is(err, context.Canceled) {
 		t.Fatal(err)
 	}
 }

@@ -16,6 +16,12 @@ import (
 // newTiers is a pool with a small flash device and large capacity devices.
 func newTiers(tb testing.TB, flash int64, capacity ...int64) *rig {
 	tb.Helper()
+	return newTiersOf(tb, format.SegmentMin, flash, capacity...)
+}
+
+// newTiersOf is newTiers with segments of so many bytes.
+func newTiersOf(tb testing.TB, segment uint32, flash int64, capacity ...int64) *rig {
+	tb.Helper()
 	r := &rig{tb: tb, disks: map[string]*devicetest.Disk{}}
 	var classes []disks.Class
 	for i, n := range append([]int64{flash}, capacity...) {
@@ -28,7 +34,7 @@ func newTiers(tb testing.TB, flash int64, capacity ...int64) *rig {
 	r.configure()
 	err := Format(context.Background(), FormatConfig{
 		Pool: [16]byte{7}, Key: testKey, Devices: r.names, Classes: classes,
-		SegmentBytes: format.SegmentMin, OpenDevice: r.open,
+		SegmentBytes: segment, OpenDevice: r.open,
 	})
 	if err != nil {
 		tb.Fatal(err)
