@@ -476,18 +476,25 @@ func (d *driver) tier() error {
 		d.helped(func() { s.rooms().cleaner.empty(n, toDemote) })
 		return s.Failure()
 	}
+	var hot []BID
 	err := core{s}.eachEntryPage(nil, func(first BID, page []byte) {
 		for i := range format.EntriesPerPage {
 			e := format.EntryAt(page, i)
 			if a := format.EntryAddr(e); a != 0 && s.segs.ClassOf(a.Segment()) == disks.Capacity && d.rng.IntN(4) == 0 &&
-				len(s.heat.wanted) < 40 {
-				s.heat.wanted <- identityAt(first, i, e)
+				len(hot) < 40 {
+				hot = append(hot, identityAt(first, i, e))
 			}
 		}
 	})
 	if err != nil {
 		return err
 	}
+	// Blocks that cannot be read stay.
+	_, _ = core{s}.readBlocks(context.Background(), hot, func(*format.Entry) bool { return true },
+		func(rc *readContext, l *located, stored []byte) error {
+			s.heat.want(rc, l, stored)
+			return nil
+		})
 	d.helped(func() { s.rooms().tiers.promote() })
 	return s.Failure()
 }

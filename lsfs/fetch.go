@@ -13,7 +13,7 @@ func (f *fetcher) fetchOnce(rc *readContext, volume vol.ID) error {
 	of := origin{volume, rc.to.first}
 	all := rc.blocks
 	for i := range all {
-		f.heat.note(f.segs, all[i].e.Addr, all[i].bid)
+		f.segs.CountRead(all[i].e.Addr.Segment())
 	}
 	// Move the blocks that others are reading to the end, in any order.
 	end := len(all)

@@ -1,17 +1,20 @@
 package lsfs
 
 import (
+	"bytes"
+	"sync"
 	"sync/atomic"
 
+	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/disks"
-	"github.com/twinsan/twinsan/lsfs/format"
 )
 
-// heat collects what the tiers need to know about reads: how often each segment is read, and which blocks on capacity
-// devices are read repeatedly. It costs readers next to nothing.
+// heat finds the blocks that hosts read from capacity disks repeatedly. The cache in RAM answers a second read that
+// comes soon, so heat has to remember far longer than that cache.
 type heat struct {
-	seen   [promoteSlots]atomic.Uint64 // blocks that were read from capacity once
-	wanted chan BID                    // blocks that were read again
+	made   sync.Once
+	seen   []atomic.Uint32 // hashes of blocks that were read from capacity; made at first use
+	wanted chan move       // blocks that were read again, with their bytes: their promotion takes no seek
 }
 
 const (
@@ -25,8 +28,9 @@ const (
 	// flashHurry is the percentage below which demotion has fallen behind the writes, and has no time to compress
 	// blocks.
 	flashHurry = (flashFree + flashEasy) / 2
-	// promoteSlots is how many blocks are remembered that were read from capacity once.
-	promoteSlots = 1 << 12
+	// heat remembers half as many blocks as the flash holds, and seenMax at most. That takes 16 MiB, and lasts for two
+	// hours in which four rotating disks do nothing but seek.
+	seenMax = 4 << 20
 	// promoteQueue bounds the blocks that wait for their promotion. When it is full, further blocks are dropped; the
 	// next read of such a block queues it again.
 	promoteQueue = 1 << 10
@@ -40,19 +44,41 @@ func ofFlash(segs *disks.Segments, percent int64) int32 {
 // easyFlash says whether the flash has room for blocks and metadata to return from capacity.
 func easyFlash(segs *disks.Segments) bool { return ofFlash(segs, flashEasy) < segs.FreeOf(disks.Flash) }
 
-func (h *heat) init() { h.wanted = make(chan BID, promoteQueue) }
+func (h *heat) init() { h.wanted = make(chan move, promoteQueue) }
 
-// note records that a host reads a block. The caller holds the block's segment.
-func (h *heat) note(t *disks.Segments, at format.Addr, bid BID) {
-	t.CountRead(at.Segment())
-	if !t.Tiered() || t.ClassOf(at.Segment()) != disks.Capacity {
+// note records that a block was read from its disk for a host. Scans do not count: capacity disks serve them well, and
+// they would push all else off the flash. stored is what fetch passes on. The caller holds the block's segment.
+func (h *heat) note(rc *readContext, l *located, stored []byte) {
+	segs := rc.from.segs
+	if !segs.Tiered() || rc.ahead || rc.passing || segs.ClassOf(l.e.Addr.Segment()) != disks.Capacity {
 		return
 	}
-	slot := &h.seen[uint64(bid)*0x9e3779b97f4a7c15>>(64-12)]
-	if slot.Swap(uint64(bid)) == uint64(bid) {
-		select {
-		case h.wanted <- bid:
-		default:
+	h.made.Do(func() {
+		blocks := int64(segs.ActiveOf(disks.Flash)) * int64(segs.Bytes) / dedup.BlockSize
+		h.seen = make([]atomic.Uint32, min(1+blocks/2, seenMax))
+	})
+	hash := uint64(l.bid) * 0x9e3779b97f4a7c15
+	slot := &h.seen[hash>>32*uint64(len(h.seen))>>32]
+	if slot.Swap(uint32(hash)) == uint32(hash) && len(h.wanted) < promoteQueue {
+		h.want(rc, l, stored)
+	}
+}
+
+// want queues a block for its promotion.
+func (h *heat) want(rc *readContext, l *located, stored []byte) {
+	// CHECKED: stored may be in the buffer of a host, so the copy is verified again.
+	m := move{bid: l.bid, old: l.e.Addr, sum: l.e.Sum, enc: l.e.Encoding, data: bytes.Clone(stored)}
+	if l.e.Encoding == dedup.ZstdGroup { // the other members stay in the group
+		b, err := rc.portable(l, m.data, make([]byte, dedup.BlockSize))
+		if err != nil || rc.reducer.Fingerprint(m.data) != l.e.Fingerprint {
+			return
 		}
+		m.sum, m.enc, m.data = b.Sum, b.Encoding, b.Data
+	} else if dedup.Sum(m.data) != m.sum {
+		return
+	}
+	select {
+	case h.wanted <- m:
+	default:
 	}
 }

@@ -237,6 +237,7 @@ func (rc *readContext) fromCache(i int, bid BID) bool {
 // deliver copies a block that was read to its destination, and into the cache. For the member of a group, stored is
 // the content.
 func (rc *readContext) deliver(l *located, stored []byte) error {
+	rc.from.heat.note(rc, l, stored)
 	if l.e.Encoding == dedup.Raw || l.e.Encoding == dedup.ZstdGroup {
 		rc.deliverPlain(l, stored)
 		return nil

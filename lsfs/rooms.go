@@ -163,10 +163,7 @@ func (r *rooms) end() {
 
 func (r *rooms) endCleaning() { r.cleaner.stopNow() }
 
-func (r *rooms) free() {
-	r.l2.free()
-	r.tiers.close()
-}
+func (r *rooms) free() { r.l2.free() }
 
 func newTrimmer(s *Store) *trimmer {
 	return &trimmer{core: core{s}, chore: &s.trimmer, news: s.news, shortage: &s.shortage, stop: s.stop}

@@ -153,3 +153,41 @@ func TestScrubWalksOnce(t *testing.T) {
 		t.Errorf("%d pages of identities for %+v", pages, last)
 	}
 }
+
+// TestScrubRepeatedBlocks: in a pool without flash, repairs store blocks again in their own segment and in later ones.
+// A pass reads each once.
+func TestScrubRepeatedBlocks(t *testing.T) {
+	oneClient(t)
+	synctest.Test(t, func(t *testing.T) {
+		const blocks = 20
+		r := newTiers(t, 16<<20, 48<<20)
+		r.cfg.ScrubInterval = -1
+		s := r.start()
+		defer mustClose(t, s)
+		if err := s.DrainDevice(t.Context(), deviceAt(t, s, "flash").ID); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(5 * time.Minute)
+		v, _ := poured(t, s, blocks)
+		for no := range vol.BlockNo(2) {
+			l, _ := v.locate(no, nil)
+			if err := errors.Join(s.rooms().phases.blocks.move(t.Context(), []suspect{l}), core{s}.turnTheLog()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if last := mustScrub(t, s); last.Blocks != blocks {
+			t.Errorf("%+v", last)
+		}
+	})
+}
+
+// TestScrubBehindGroups: the members of a group share its bytes, so they do not make up for blocks without records.
+func TestScrubBehindGroups(t *testing.T) {
+	r := newDemoted(t, prose, nil)
+	header, _ := r.commitBefore(t, 0, 0)
+	r.spoilAt(r.s, header)
+	r.onlyBlocks()
+	if last := mustScrub(t, r.s); header.Offset() == 0 || last.Blocks != demotedBlocks {
+		t.Errorf("without the header at %d: %+v", header.Offset(), last)
+	}
+}

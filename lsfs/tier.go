@@ -1,12 +1,9 @@
 package lsfs
 
 import (
-	"context"
 	"slices"
 	"sync/atomic"
 
-	"github.com/twinsan/twinsan/dedup"
-	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/lsfs/format"
 )
@@ -31,8 +28,6 @@ type tiers struct {
 	hurried bool // the last demotion was behind the writes
 	ticks   int
 	again   uint64 // checkpoint after which to look for strays again
-	moves   []move
-	buf     []byte
 
 	demoted, promoted atomic.Int64 // bytes
 }
@@ -44,8 +39,6 @@ type tierStore interface {
 	noteChange()
 	roomToClean(n uint32) bool
 	turnTheLog() error
-	readBlocks(ctx context.Context, list []BID, want func(e *format.Entry) bool,
-		use func(rc *readContext, l *located, stored []byte) error) (n int, err error)
 	moveBlocks(moves []move) error
 }
 
@@ -57,11 +50,6 @@ const (
 	// capacityKept is the number of free segments on capacity that demotion leaves to the cleaner.
 	capacityKept = 2
 )
-
-func (t *tiers) close() {
-	device.FreeAligned(t.buf)
-	t.buf = nil
-}
 
 // cool runs at each tick of the cleaner.
 func (t *tiers) cool() {
@@ -75,10 +63,7 @@ func (t *tiers) step() bool {
 	if !t.segs.Tiered() || t.hurried || !easyFlash(t.segs) {
 		return false
 	}
-	if len(t.heat.wanted) > 0 {
-		return t.promote()
-	}
-	return t.bringBack()
+	return t.bringBack() || t.promote()
 }
 
 // demote empties a segment to capacity if the flash needs room, and returns whether it did. It waits for no checkpoint:
@@ -172,34 +157,13 @@ func (t *tiers) strays(done uint64) (victim uint32, log, later bool) {
 	return format.NoSegment, log, later
 }
 
-// promote stores blocks that are often read from capacity again in the log.
+// promote stores blocks that are often read from capacity again in the log. It returns whether many more are waiting.
 func (t *tiers) promote() bool {
-	if t.buf == nil {
-		t.buf = device.AlignedBuffer(promoteBatch * dedup.BlockSize)
+	var moves []move
+	for len(moves) < promoteBatch && len(t.heat.wanted) > 0 {
+		m := <-t.heat.wanted
+		moves = append(moves, m)
+		t.promoted.Add(int64(len(m.data)))
 	}
-	t.moves = t.moves[:0]
-	for len(t.moves) < promoteBatch && len(t.heat.wanted) > 0 {
-		buf := t.buf[len(t.moves)*dedup.BlockSize:][:dedup.BlockSize]
-		if m, ok := t.read(<-t.heat.wanted, buf); ok {
-			t.moves = append(t.moves, m)
-			t.promoted.Add(int64(len(m.data)))
-		}
-	}
-	return len(t.moves) > 0 && t.core.moveBlocks(t.moves) == nil
-}
-
-// read reads a block into buf, if it is on capacity.
-func (t *tiers) read(bid BID, buf []byte) (m move, ok bool) {
-	n, err := t.core.readBlocks(context.Background(), []BID{bid}, func(e *format.Entry) bool {
-		return t.segs.ClassOf(e.Addr.Segment()) == disks.Capacity
-	}, func(rc *readContext, l *located, stored []byte) error {
-		if l.e.Encoding != dedup.ZstdGroup {
-			m = move{bid: bid, old: l.e.Addr, sum: l.e.Sum, enc: l.e.Encoding, data: buf[:copy(buf, stored)]}
-			return nil
-		}
-		b, err := rc.portable(l, stored, buf) // the other members stay in the group
-		m = move{bid: bid, old: l.e.Addr, sum: b.Sum, enc: b.Encoding, data: b.Data}
-		return err
-	})
-	return m, n == 1 && err == nil
+	return len(moves) > 0 && t.core.moveBlocks(moves) == nil && promoteBatch <= len(t.heat.wanted)
 }
