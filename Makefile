@@ -52,7 +52,8 @@ UNRACED := TestNoAllocation TestWriteAllocates TestForwardedWriteAllocates TestB
 	TestHostsUseWhatIsRestored TestReserveHolds TestFallback TestThrottle TestResyncGoesOn TestResyncMovesWhatChanged \
 	TestResyncOfWhatMoved TestChunkList TestCutWhileFilled TestMapGone TestMetadataGone TestUnreadableMetadata TestSole \
 	TestSoleMissed TestSnapshotsMissed TestSnapshotsAgainstModel TestCloneAgainstModel TestReadOfBadStretch \
-	TestCutIsOneMoment TestCatalogue TestResyncShare TestRotatingResync TestRotatingDonor TestScatteredRefused
+	TestCutIsOneMoment TestCatalogue TestResyncShare TestRotatingResync TestRotatingDonor TestScatteredRefused \
+	TestTourBytes TestEachBlockOnce
 UNRACED_PATTERN  = ($(shell echo $(UNRACED) | tr ' ' '|'))\b
 UNRACED_PACKAGES = $(shell grep -rlE '^func $(UNRACED_PATTERN)' $(PROMPT_PACKAGES:/...=) | xargs dirname | sort -u)
 # The packages that neither the detector nor lint tests.

@@ -67,8 +67,8 @@ func TestEachBlockOnce(t *testing.T) {
 	}
 }
 
-// TestBytes: blocks anywhere in a TiB take less than three bytes each, and pieces of 64 KiB less than six.
-func TestBytes(t *testing.T) {
+// TestTourBytes: blocks anywhere in a TiB take less than three bytes each, and pieces of 64 KiB less than six.
+func TestTourBytes(t *testing.T) {
 	const pieces = 1 << 21
 	for _, c := range []struct{ blocks, most int }{{1, 3}, {16, 6}} {
 		rng, x := rand.New(rand.NewPCG(3, 3)), New(nil, c.most*pieces)
