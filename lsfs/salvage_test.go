@@ -135,9 +135,14 @@ func fillSalvageRig(t *testing.T, seed uint64, clean bool) *salvageRig {
 	if lab.Race {
 		rounds = 2
 	}
-	for range rounds {
+	for round := range rounds {
 		write(120)
 		chill(s, 10, false)
+		if k := &s.rooms().cleaner; round == rounds-1 { // no block moves after the last two roots
+			k.turn.Lock()
+			k.stopNow()
+			k.turn.Unlock()
+		}
 		if err := s.checkpoint(); err != nil {
 			t.Fatal(err)
 		}
