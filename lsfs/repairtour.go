@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/twinsan/twinsan/lsfs/format"
 	"github.com/twinsan/twinsan/lsfs/tour"
 	"github.com/twinsan/twinsan/vol"
 )
@@ -28,13 +27,7 @@ type repairTour struct {
 
 // run walks the maps of all volumes and snapshots.
 func (r *repairTour) run(ctx context.Context) error {
-	w := r.core.leafWalk(r.job.throttle, func(_ vol.ID, first uint64, _ uint32, leaf []byte) {
-		for i := range format.WordsPerPage {
-			if b := BID(format.Word(leaf, i)); b != 0 && r.job.blocks.has(b) {
-				r.met = append(r.met, vol.BlockNo(first)+vol.BlockNo(i))
-			}
-		}
-	})
+	w := r.placeWalk(r.job, func(_ BID, p Place) { r.met = append(r.met, p.Start) })
 	defer w.close()
 	for _, v := range r.core.holders() {
 		if err := r.walk(ctx, w, v); err != nil {

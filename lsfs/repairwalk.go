@@ -23,13 +23,7 @@ type placeRepairs struct {
 // that cannot be read, and leaves operations half of the time.
 func (k *repairer) byPlace(ctx context.Context, job placeRepairs) error {
 	var met placeList
-	w := k.core.leafWalk(job.throttle, func(v vol.ID, first uint64, _ uint32, leaf []byte) {
-		for i := range format.WordsPerPage {
-			if b := BID(format.Word(leaf, i)); b != 0 && job.blocks.has(b) {
-				met.add(suspect{bid: b}, Place{v, vol.BlockNo(first) + vol.BlockNo(i), 1})
-			}
-		}
-	})
+	w := k.placeWalk(job, func(b BID, p Place) { met.add(suspect{bid: b}, p) })
 	defer w.close()
 	err := w.eachLiveLeaf(ctx, k.core.holders(), func(int) (more bool, err error) {
 		if len(met.repairs) >= fetchedTogether {
@@ -41,6 +35,17 @@ func (k *repairer) byPlace(ctx context.Context, job placeRepairs) error {
 		return err
 	}
 	return k.attempt(ctx, job, met.take())
+}
+
+// placeWalk returns a walk that calls f under the read lock for each place of a job's blocks. The caller closes it.
+func (k *repairer) placeWalk(job placeRepairs, f func(b BID, p Place)) *leafWalk {
+	return k.core.leafWalk(job.throttle, func(v vol.ID, first uint64, _ uint32, leaf []byte) {
+		for i := range format.WordsPerPage {
+			if b := BID(format.Word(leaf, i)); b != 0 && job.blocks.has(b) {
+				f(b, Place{v, vol.BlockNo(first) + vol.BlockNo(i), 1})
+			}
+		}
+	})
 }
 
 // attempt repairs blocks that a walk has met.
