@@ -35,6 +35,7 @@
 //	pagereader.go parity.go      reading pages of metadata, and repairing them from parity
 //	readcontext.go fetch.go group.go flight.go  from identities to bytes; groups of cold blocks; one read for many
 //	seeks.go spindle.go          reads of capacity disks, which hold up no others
+//	heat.go                      which blocks return to flash
 //	damage.go failure.go         reports of damage; the error that stops the store
 //
 // # The core
@@ -77,7 +78,6 @@
 //	segmentread.go unread.go     reading a segment, around its bad sectors; trying again later
 //	cold.go recompress.go        compressing cold blocks anew, eight at a time
 //	tier.go flashscan.go drain.go  blocks that move between classes of devices, or leave a device
-//	heat.go                      which blocks return to flash
 //	trim.go                      freeing the blocks behind new ends, and of deleted volumes and snapshots
 //	background.go duplicates.go mergemark.go  merging blocks that are stored twice
 //	scrub.go scrubpass.go        passes that verify all that is stored, and repair it; their phases:

@@ -177,7 +177,7 @@ func (k *refetcher) blocks(ctx context.Context, chosen func(format.Addr) bool) e
 	return k.fetchAll(ctx, job)
 }
 
-// fetchAll attempts the blocks of a job, first those that lie scattered on the donor's disks.
+// fetchAll repairs the blocks of a job. Scattered blocks come first, in the order of the donor's disks.
 func (k *refetcher) fetchAll(ctx context.Context, job placeRepairs) error {
 	if spots := k.spots.Load(); spots != nil && len(job.blocks) > 0 {
 		t := repairTour{repairer: &k.repairer, job: job, spots: *spots, bytes: k.tourBytes}
@@ -185,7 +185,7 @@ func (k *refetcher) fetchAll(ctx context.Context, job placeRepairs) error {
 			return err
 		}
 	}
-	if len(job.blocks) == 0 {
+	if len(job.blocks) == 0 { // the tour may have repaired all
 		return nil
 	}
 	return k.byPlace(ctx, job)

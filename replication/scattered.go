@@ -16,7 +16,7 @@ import (
 )
 
 // scattered sends blocks ahead of their chunks, in the order of the owner's rotating disks (Y14). It only saves time:
-// the chunks are compared and copied afterwards. So it leaves out what it cannot read or send.
+// the chunks are compared and copied afterwards. So a block that cannot be read or sent is skipped.
 type scattered struct {
 	s *resync
 	origin
@@ -66,8 +66,8 @@ type spotted struct {
 	spots  []tour.Spot
 }
 
-// survey adds to the tour what the replica lacks of the scattered ones among chunks. That includes their blocks on
-// flash, which may be on a rotating disk by the time of their chunk.
+// survey finds the scattered chunks, and adds the blocks that the replica lacks to the tour. It includes blocks on
+// flash, which may move to a rotating disk before their chunk is copied.
 func (x *scattered) survey(chunks []uint32) error {
 	lacking := make([]spotted, len(chunks))
 	g, ctx := errgroup.WithContext(x.s.ctx)
