@@ -8,10 +8,11 @@ import (
 	"github.com/twinsan/twinsan/lsfs/pages"
 )
 
-// RAM for metadata is one budget (Config.MetadataRAM) for four things:
+// RAM for metadata is one budget (Config.MetadataRAM) for five things:
 //
 //	segment table    48 bytes a segment
 //	page directory   32 bytes a page of metadata: 150 MiB for a TiB of unique blocks
+//	graves           34 MiB for a TiB of disks, but at most a 32nd: they spare the cleaner reads
 //	index            a quarter: fingerprints of blocks that may come again
 //	frames           the rest: pages of maps and identities
 //
@@ -26,6 +27,8 @@ const (
 	// blocksPerPage is about how many full blocks one page of metadata describes. A block needs 1/64 of an identity
 	// page, an eighth more for dead entries, and 1/512 of a map page.
 	blocksPerPage = 55
+	// gravesPart: graves take at most one part in so many of the budget. That is about enough at 1 GiB for each TiB.
+	gravesPart = 32
 )
 
 // share divides the budget between index and frames, as far as the configuration does not set their sizes.
@@ -61,10 +64,15 @@ func (c *Config) share() error {
 // reserve takes RAM from the frames for the segment table and page directory of a full pool of size bytes, at most a
 // quarter of the budget. It returns the number of bytes.
 func (c *Config) reserve(size int64, segments uint32) int64 {
+	n := size/format.PageSize/blocksPerPage*pages.EntryBytes + int64(segments)*disks.SegmentRAM
+	return c.takeFrames(min(n, c.MetadataRAM/4))
+}
+
+// takeFrames takes up to n bytes from the frames, unless the configuration sets their size. It returns how many.
+func (c *Config) takeFrames(n int64) int64 {
 	if !c.divided {
 		return 0
 	}
-	n := min(size/format.PageSize/blocksPerPage*pages.EntryBytes+int64(segments)*disks.SegmentRAM, c.MetadataRAM/4)
 	n = min(n, c.MetadataBytes-framesMin)
 	c.MetadataBytes -= n
 	return n

@@ -772,7 +772,7 @@ func TestLeavesAfterFailedMove(t *testing.T) {
 
 	m := &s.rooms().cleaner.mover
 	m.turn.Lock()
-	m.buf, m.stage = device.AlignedBuffer(int(s.segs.Bytes)), device.AlignedBuffer(32<<10) // many writes a segment
+	m.stage = device.AlignedBuffer(32 << 10) // many writes a segment
 	m.turn.Unlock()
 	m.empty(segments[torn], toDemote)
 	r.disks["flash"].Heal()

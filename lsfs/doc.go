@@ -75,6 +75,7 @@
 //	emptying.go mover.go         moving all live data out of a segment
 //	crew.go heads.go             more movers, which keep all capacity disks busy
 //	written.go                   which blocks were written to a segment
+//	segmentcopy.go               which parts of a segment a mover reads
 //	segmentread.go unread.go     reading a segment, around its bad sectors; trying again later
 //	cold.go recompress.go        compressing cold blocks anew, eight at a time
 //	tier.go flashscan.go drain.go  blocks that move between classes of devices, or leave a device

@@ -56,8 +56,7 @@ func (c *mover) begin(n uint32, why purpose) (taken bool) {
 
 // finish empties the segment that begin has taken.
 func (c *mover) finish(n uint32, why purpose) {
-	if c.buf == nil {
-		c.buf = device.AlignedBuffer(int(c.segs.Bytes))
+	if c.stage == nil {
 		c.stage = device.AlignedBuffer(int(min(cleanStage, c.segs.Bytes)))
 	}
 	seg := c.segs.At(n)
@@ -70,7 +69,6 @@ func (c *mover) finish(n uint32, why purpose) {
 	c.flaws = flaws{}
 	began := time.Now()
 	err := c.read(n)
-	unread := err != nil
 	if err == nil && why == toPack && !c.worthPacking(n) {
 		c.segs.Change(func() { c.segs.Label(n, streamPacked) })
 		return
@@ -78,6 +76,7 @@ func (c *mover) finish(n uint32, why purpose) {
 	if err == nil {
 		err = c.contents(n)
 	}
+	unread := c.from.failure() != nil
 	c.releaseHead()
 	clear(c.moves)
 	clear(c.placed)
@@ -108,17 +107,10 @@ func (c *mover) finish(n uint32, why purpose) {
 	}
 }
 
-// read reads a segment into buf. The blocks on unreadable pages stay, and the others can move.
-//
-// Reading only headers and live blocks was tried. It spares two thirds of the bytes where a seventh is live, but the
-// many short reads take as long.
-//
-// So were reads and writes of 128 KiB with pauses between them, here and in checkpoints. A host's write that meets one
-// waits less, but many more writes meet one: hosts with few writes under way lose up to an eighth of their rate.
 func (c *mover) read(n uint32) error {
 	c.takeHead(n)
 	defer c.releaseHead()
-	if damage, ok := readAround(c.segs, format.MakeAddr(n, 0), c.buf); !ok {
+	if damage := c.from.read(n); damage != nil {
 		return c.core.report(damage)
 	}
 	return nil

@@ -211,6 +211,10 @@ func (s *state) kill(b BID, at []byte, leaf uint32) {
 	s.refs.touch(b)
 	s.refs.moved(b, format.EntryAddr(at), -int32(format.EntryShare(at)))
 	s.segs.AddLive(format.EntryAddr(at), -int32(format.EntryShare(at)))
+	// Replay and adoption may bring the identity back, and the members of a group share their bytes.
+	if !s.replaying && !s.adopting && format.EntryEncoding(at) != dedup.ZstdGroup {
+		s.segs.Bury(format.EntryAddr(at), format.EntryLen(at))
+	}
 	entry := format.Line(at)
 	format.KillEntry(entry[:])
 	s.stored.Add(-1)

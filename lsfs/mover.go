@@ -12,7 +12,7 @@ import (
 // mover empties segments: it stores live blocks elsewhere and makes live pages dirty, so that the next checkpoint moves
 // them. Checkpoints then carry the segment through quarantine.
 //
-//	read      the whole segment, in parts
+//	read      the segment, in parts, without runs of dead blocks (segmentcopy.go)
 //	records   say which blocks and pages were written there; identities and directory say which of them live there
 //	          (moverecords.go)
 //	gather    compresses cold blocks anew, in groups (recompress.go)
@@ -25,7 +25,7 @@ type mover struct {
 	// turn is held while a segment is chosen, and while it is emptied, I/O included: one at a time. Its holder owns the
 	// fields below.
 	turn   ioLock
-	buf    []byte                  // the segment's content
+	from   segmentCopy
 	out    [coldStreams + 1]outlet // the last one is on capacity
 	to     *outlet                 // where the segment's blocks go
 	stage  []byte                  // aligned staging of to's next write
@@ -91,7 +91,7 @@ const (
 const smallPool = 128
 
 func (c *mover) free() {
-	device.FreeAligned(c.buf)
+	device.FreeAligned(c.from.buf)
 	device.FreeAligned(c.stage)
 }
 

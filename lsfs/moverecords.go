@@ -32,18 +32,18 @@ func (c *mover) reportLeft(n uint32) {
 	}
 }
 
-// records calls f for each record in the segment that buf holds. payload is the address of the payload of the record's
+// records calls f for each record in the segment that was read. payload is the address of the payload of the record's
 // commit.
 func (c *mover) records(n uint32, f func(n uint32, payload format.Addr, r format.Record) error) error {
 	var h format.Commit
 	var generation uint64
 	for at := uint32(0); c.segs.Bytes-at >= format.PageSize; at += h.Total {
-		if format.ParseCommit(c.buf[at:], &h, c.pool, n, at, c.segs.Bytes) != nil ||
+		if format.ParseCommit(c.from.buf[at:], &h, c.pool, n, at, c.segs.Bytes) != nil ||
 			at > 0 && h.Generation != generation {
 			break // the end of the commits, or damage: live blocks behind it then stay
 		}
 		generation, c.flaws.end = h.Generation, at+h.Total
-		rest := c.buf[at+format.CommitHeaderSize:][:h.RecordBytes]
+		rest := c.from.buf[at+format.CommitHeaderSize:][:h.RecordBytes]
 		if sum := format.Checksum(rest); sum != h.RecordSum {
 			// Damage, or a power cut during the write. After a power cut nothing in this commit is in use.
 			c.flaws.torn = corruptAt(c.segs, "commit", format.MakeAddr(n, at), h.RecordSum, sum, nil)
@@ -71,7 +71,7 @@ func (c *mover) record(n uint32, payload format.Addr, r format.Record) error {
 			if r.Block(i, &e); e.BID == 0 || e.Ref {
 				continue
 			}
-			if err := c.block(n, BID(e.BID), e.Addr); err != nil {
+			if err := c.block(n, BID(e.BID), e.Addr, e.Len); err != nil {
 				return err
 			}
 		}
@@ -81,7 +81,7 @@ func (c *mover) record(n uint32, payload format.Addr, r format.Record) error {
 			r.Move(i, &m)
 			at, first := m.New, i
 			if i++; m.Encoding != dedup.ZstdGroup {
-				if err := c.block(n, BID(m.BID), at); err != nil {
+				if err := c.block(n, BID(m.BID), at, m.Len); err != nil {
 					return err
 				}
 				continue
@@ -103,7 +103,7 @@ func (c *mover) record(n uint32, payload format.Addr, r format.Record) error {
 			if at.Segment() != n || !c.segs.Valid(at, format.PageSize) {
 				return format.ErrInvalid
 			}
-			if err := c.core.rewritePage(id, at, c.buf[at.Offset():][:format.PageSize]); err != nil {
+			if err := c.core.rewritePage(id, at, c.from.buf[at.Offset():][:format.PageSize]); err != nil {
 				return err
 			}
 		}
@@ -118,15 +118,18 @@ func (c *mover) record(n uint32, payload format.Addr, r format.Record) error {
 
 // block stages the block at an address for a move, if its identity still has this address. A log record may name a
 // block in another segment, which is left out.
-func (c *mover) block(n uint32, bid BID, at format.Addr) error {
-	if at.Segment() != n {
+func (c *mover) block(n uint32, bid BID, at format.Addr, length uint16) error {
+	if at.Segment() != n || c.from.graves.Of(at, length) {
 		return nil
 	}
 	e := &c.found
 	if alive, err := c.entry(bid, e); !alive || err != nil || e.Addr != at {
 		return err
 	}
-	data := c.buf[at.Offset() : at.Offset()+uint32(e.Len)]
+	data, unread := c.from.block(at, e.Len)
+	if unread != nil {
+		return c.core.report(unread)
+	}
 	sum := dedup.Sum(data)
 	var damage error
 	if e.Encoding == dedup.ZstdGroup {
@@ -179,7 +182,10 @@ func (c *mover) members(n uint32, r format.Record, from, to int) error {
 	stored, damage := []byte(nil), error(format.ErrInvalid)
 	sum := uint32(0)
 	if c.segs.Valid(e.Addr, uint32(e.Len)) {
-		stored = c.buf[e.Addr.Offset():][:e.Len]
+		var unread *CorruptError
+		if stored, unread = c.from.block(e.Addr, e.Len); unread != nil {
+			return c.core.report(unread)
+		}
 		if sum, damage = dedup.Sum(stored), nil; sum != e.Sum {
 			damage = errChecksum
 		}
@@ -216,7 +222,7 @@ func (c *mover) members(n uint32, r format.Record, from, to int) error {
 }
 
 // blocks calls f for each block that was written to the segment that was read, in order, whether it lives or not.
-func (c *mover) blocks(n uint32, f func(b BID, length uint16, enc dedup.Encoding)) {
+func (c *mover) blocks(n uint32, f func(b BID, at format.Addr, length uint16, enc dedup.Encoding)) {
 	_ = c.records(n, func(_ uint32, _ format.Addr, r format.Record) error { // contents meets the error again
 		eachWritten(r, n, f)
 		return nil
@@ -226,7 +232,7 @@ func (c *mover) blocks(n uint32, f func(b BID, length uint16, enc dedup.Encoding
 // worthPacking says whether more than an eighth of the segment that was read is blocks that could get shorter.
 func (c *mover) worthPacking(n uint32) bool {
 	bytes := 0
-	c.blocks(n, func(_ BID, length uint16, enc dedup.Encoding) {
+	c.blocks(n, func(_ BID, _ format.Addr, length uint16, enc dedup.Encoding) {
 		if enc == dedup.S2 || enc == dedup.Zstd {
 			bytes += int(length)
 		}
@@ -245,11 +251,15 @@ type lookahead struct {
 // lookaheadBlocks is for how many blocks the pages are read together: a small part of the fewest frames.
 const lookaheadBlocks = 128
 
-// look lists the identities of the segment that was read.
+// look lists the identities of the segment that was read, except those with a grave.
 func (c *mover) look(n uint32) {
 	a := &c.ahead
 	*a = lookahead{list: a.list[:0]}
-	c.blocks(n, func(b BID, _ uint16, _ dedup.Encoding) { a.list = append(a.list, b) })
+	c.blocks(n, func(b BID, at format.Addr, length uint16, _ dedup.Encoding) {
+		if !c.from.graves.Of(at, length) {
+			a.list = append(a.list, b)
+		}
+	})
 }
 
 // entry reads the entry of the segment's next block, and from time to time the pages for the following blocks.

@@ -98,6 +98,7 @@ func (r *rooms) furnishMovers(s *Store, c *Config) {
 	w.first, w.idle = &r.cleaner.mover, make(chan *mover, helpersMax)
 	for _, m := range w.movers() {
 		m.moving, m.helper = all, m != w.first
+		m.from = segmentCopy{segs: s.segs, reads: s.reads}
 		m.packing = recompressor{from: &s.ckpt.groups, put: m.put, news: s.news, packingCounts: &all.packed}
 		for i := range m.out {
 			m.out[i].init(&s.room, &s.log, streamCold+uint8(i))

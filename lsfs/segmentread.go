@@ -13,20 +13,44 @@ const unreadableMost = 16
 // readAround reads a segment, or a range of one, into buf. It reads in parts, so that reads of hosts get in between. It
 // skips up to unreadableMost unreadable pages, and returns the error of the last one. ok is false if there are more.
 func readAround(segs *disks.Segments, start format.Addr, buf []byte) (damage *CorruptError, ok bool) {
-	d, off := segs.Locate(start)
-	unreadable := 0
-	skip := func(at int64, err error) bool {
-		damage = corruptAt(segs, "commit", start+format.Addr(at-off), 0, 0, err)
-		unreadable++
-		return unreadable <= unreadableMost
+	k := newSkipper(segs, start)
+	for at := 0; at < len(buf) && k.ok(); at += fillPart {
+		k.read(buf[at:min(at+fillPart, len(buf))], k.off+int64(at))
 	}
-	for at := 0; at < len(buf) && unreadable <= unreadableMost; at += fillPart {
-		if part := buf[at:min(at+fillPart, len(buf))]; d.ReadAt(part, off+int64(at)) != nil {
-			readByPage(d, part, off+int64(at), skip)
-		}
-	}
-	return damage, unreadable <= unreadableMost
+	return k.damage, k.ok()
 }
+
+// skipper skips and counts the unreadable pages of a segment.
+type skipper struct {
+	segs   *disks.Segments
+	start  format.Addr
+	device device.Device
+	off    int64 // of start on the device
+
+	unreadable int
+	damage     *CorruptError // of the last unreadable page
+}
+
+func newSkipper(segs *disks.Segments, start format.Addr) skipper {
+	d, off := segs.Locate(start)
+	return skipper{segs: segs, start: start, device: d, off: off}
+}
+
+// read reads a range of the device.
+func (k *skipper) read(p []byte, at int64) {
+	if k.device.ReadAt(p, at) != nil {
+		readByPage(k.device, p, at, k.skip)
+	}
+}
+
+// skip counts an unreadable page, and returns whether to go on.
+func (k *skipper) skip(at int64, err error) bool {
+	k.damage = corruptAt(k.segs, "commit", k.start+format.Addr(at-k.off), 0, 0, err)
+	k.unreadable++
+	return k.ok()
+}
+
+func (k *skipper) ok() bool { return k.unreadable <= unreadableMost }
 
 // readByPage reads a range page by page, after a read of the whole range has failed. It replaces an unreadable page by
 // zeros, which then fail their checksum, and goes on if skip returns true.

@@ -124,6 +124,7 @@ func (s *Store) assemble(c *Config, present []*disks.Disk, sb *format.Superblock
 	size := int64(s.segs.Active()) * int64(sb.SegmentBytes)
 	s.commitMax = min(int64(sb.SegmentBytes), OpBytesMax+(1<<20))
 	reserved = s.cfg.reserve(size, s.segs.Count())
+	s.cfg.takeFrames(s.segs.KeepGraves((c.MetadataBytes + c.IndexBytes) / gravesPart))
 	s.reads = device.NewReadPool(0)
 	s.damages.news, s.damages.stats, s.damages.segs, s.damages.found = s.news, &s.stats, s.segs, make(signal, 1)
 	s.damages.suspects.blocks = make(map[uint64]dedup.Fingerprint)

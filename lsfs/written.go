@@ -6,20 +6,20 @@ import (
 )
 
 // eachWritten calls f for each block that a record says was written to segment n, whether it lives or not.
-func eachWritten(r format.Record, n uint32, f func(b BID, length uint16, enc dedup.Encoding)) {
+func eachWritten(r format.Record, n uint32, f func(b BID, at format.Addr, length uint16, enc dedup.Encoding)) {
 	switch r.Kind {
 	case format.RecordWrite, format.RecordCopy:
 		var e format.BlockEntry
 		for i := range int(r.Op().Count) {
 			if r.Block(i, &e); e.BID != 0 && !e.Ref && e.Addr.Segment() == n {
-				f(BID(e.BID), e.Len, e.Encoding)
+				f(BID(e.BID), e.Addr, e.Len, e.Encoding)
 			}
 		}
 	case format.RecordMove:
 		var m format.Move
 		for i := range r.Count() {
 			if r.Move(i, &m); m.New.Segment() == n {
-				f(BID(m.BID), m.Len, m.Encoding)
+				f(BID(m.BID), m.New, m.Len, m.Encoding)
 			}
 		}
 	}
@@ -72,7 +72,7 @@ func (w *writtenBlocks) readCommit() bool {
 			return false
 		}
 		rest = more
-		eachWritten(r, w.segment, func(b BID, _ uint16, _ dedup.Encoding) {
+		eachWritten(r, w.segment, func(b BID, _ format.Addr, _ uint16, _ dedup.Encoding) {
 			if !w.seen[b] {
 				w.seen[b], w.waiting = true, append(w.waiting, b)
 			}

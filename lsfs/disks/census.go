@@ -63,6 +63,9 @@ func (t *Segments) update(n uint32, change func()) {
 
 func (t *Segments) setState(n uint32, state SegmentState) {
 	t.update(n, func() { t.all[n].state = state })
+	if state != SegmentSealed {
+		t.graveyard.vacate(n)
+	}
 }
 
 // takeCensus looks at each segment of a disk.

@@ -6,6 +6,7 @@
 //	Search       finds the disks of a pool, and refuses what does not belong to it
 //	Segments     the table of all segments: their states, and how much of each is in use
 //	Census       the sums of that table
+//	Graves       which blocks of a segment are known to be dead
 //	Superblocks  the copies of the superblock, which name the newest checkpoint and the list of disks
 //	Membership   adds, drains, keeps and removes disks while the pool is in use
 //

@@ -33,6 +33,8 @@ type Segments struct {
 	turn   [classes]int
 	ledger ledger
 
+	graveyard graveyard
+
 	visited []bool // while opening: the log went through these segments
 
 	numbers atomic.Uint32         // len(all)
@@ -94,6 +96,7 @@ func (t *Segments) Close() (err error) {
 			err = errors.Join(err, fmt.Errorf("close %s: %w", d.Path(), failed))
 		}
 	}
+	t.graveyard.close()
 	if t.mem != nil {
 		_ = unix.Munmap(t.mem)
 		t.mem, t.arena, t.all = nil, nil, nil

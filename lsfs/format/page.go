@@ -122,7 +122,7 @@ func (e *Entry) Lost() bool { return e.Damaged || dedup.IsLost(e.Encoding, int(e
 
 // EntryLost is Lost of an entry in place.
 func EntryLost(b []byte) bool {
-	return b[54]&entryDamaged != 0 || dedup.IsLost(dedup.Encoding(b[50]), int(EntryLen(b)))
+	return b[54]&entryDamaged != 0 || dedup.IsLost(EntryEncoding(b), int(EntryLen(b)))
 }
 
 // EntryGeneration reads the generation of an entry, a dead one too.
@@ -136,8 +136,11 @@ func EntryAddr(b []byte) Addr   { return Addr(binary.LittleEndian.Uint64(b[32:])
 func EntryRefs(b []byte) uint32 { return binary.LittleEndian.Uint32(b[44:]) }
 func EntryLen(b []byte) uint16  { return binary.LittleEndian.Uint16(b[48:]) }
 
+// EntryEncoding returns the encoding of an entry.
+func EntryEncoding(b []byte) dedup.Encoding { return dedup.Encoding(b[50]) }
+
 // EntryShare is Share of an entry in place.
-func EntryShare(b []byte) uint32 { return share(EntryLen(b), dedup.Encoding(b[50]), b[51]) }
+func EntryShare(b []byte) uint32 { return share(EntryLen(b), EntryEncoding(b), b[51]) }
 
 // PutEntryRefs sets the reference count of an entry.
 func PutEntryRefs(b []byte, n uint32) { binary.LittleEndian.PutUint32(b[44:], n) }
