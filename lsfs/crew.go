@@ -6,12 +6,16 @@ import (
 	"github.com/twinsan/twinsan/lsfs/disks"
 )
 
-// crew empties several segments to capacity at the same time. A mover uses one disk at a time, so by itself it would
-// limit writes to the rate of one capacity disk, however many the pool has.
+// crew empties several segments at the same time. A mover uses one disk at a time, so by itself it would limit writes
+// to the rate of one disk, however many the pool has.
 //
-// The helpers are movers with a goroutine and an open segment of their own. They compress only the remains of groups
-// anew, to leave the processors to hosts. They work only while room is ample, because the limits in throttle.go allow
+// The helpers are movers with a goroutine and open segments of their own. They compress only the remains of groups
+// anew, to leave the processors to hosts. They stop short of the reserve, because the limits in throttle.go allow
 // for one mover. All other segments are emptied by the first mover, on the cleaner's goroutine, which owns the crew.
+//
+// In a pool of flash, helpers share the disks with the log. So they work only when so few segments are free that the
+// cleaner sets the rate of hosts. Using them as soon as garbage passes its bound was tried: that keeps the bound, but
+// moves far more blocks for the same rate.
 type crew struct {
 	first   *mover
 	helpers [helpersMax]mover
@@ -25,8 +29,11 @@ const (
 	helpersMax = 16
 	// helpersOfDisk is the number of helpers for each capacity disk: one uses it, and one reads flash or posts moves.
 	helpersOfDisk = 2
-	// helperSegments is the number of segments on capacity for each helper. No other stream can use the rest of a
-	// helper's open segment.
+	// flashHelpersMax is the most helpers in a pool of flash, which has one for each disk. The committing role cannot
+	// take the moves of more.
+	flashHelpersMax = 8
+	// helperSegments is the number of segments that a class needs for each open segment of a helper. No other stream
+	// can use the rest of such a segment.
 	helperSegments = 64
 	// helperRoom is the number of free segments that each helper needs: one to open, and one for changed pages.
 	helperRoom = 2
@@ -54,17 +61,23 @@ func (w *crew) empty(n uint32, why purpose) {
 // helperFor returns an idle helper, or nil if the first mover has to empty the segment.
 func (w *crew) helperFor(n uint32, why purpose) *mover {
 	segs, l := w.first.segs, w.first.core.levels()
-	size, copied := 0, false
+	size, to := 0, disks.Flash
 	segs.Inspect(func() {
-		if segs.At(n).State() == disks.SegmentSealed {
-			r := routeOf(segs, n, why, l)
-			size, copied = w.size(), r.capacity && !r.squeeze
+		if segs.At(n).State() != disks.SegmentSealed {
+			return
+		}
+		r := routeOf(segs, n, why, l)
+		if r.capacity {
+			to = disks.Capacity
+		}
+		if !r.squeeze && (r.capacity || l.low() && segs.ActiveOf(disks.Capacity) == 0) {
+			size = w.size(to)
 		}
 	})
-	if !copied || size < 2 {
+	if size < 2 {
 		return nil
 	}
-	if min(l.free-l.reserve, segs.FreeOf(disks.Capacity)) <= int32(helperRoom*max(size, w.hired)) {
+	if min(l.free-l.reserve, segs.FreeOf(to)) <= int32(helperRoom*max(size, w.hired)) {
 		w.wait()
 		return nil
 	}
@@ -75,15 +88,19 @@ func (w *crew) helperFor(n uint32, why purpose) *mover {
 	return <-w.idle
 }
 
-// size is the number of helpers that the pool can use. The caller has Store.mu.
-func (w *crew) size() (n int) {
-	segs := w.first.segs
+// size is the number of helpers that can move blocks to a class. The caller has Store.mu.
+func (w *crew) size(to disks.Class) int {
+	segs, inUse := w.first.segs, 0
 	for _, d := range segs.Disks() {
-		if d.Class == disks.Capacity && d.InUse() {
-			n += helpersOfDisk
+		if d.Class == to && d.InUse() {
+			inUse++
 		}
 	}
-	return min(n, helpersMax, int(segs.ActiveOf(disks.Capacity)/helperSegments))
+	open := int(segs.ActiveOf(to) / helperSegments)
+	if to == disks.Flash {
+		return min(inUse, flashHelpersMax, open/coldStreams)
+	}
+	return min(inUse*helpersOfDisk, helpersMax, open)
 }
 
 // wait returns when all helpers are idle.

@@ -86,6 +86,14 @@ func leaveFree(s *Store, class disks.Class, left int32) {
 	})
 }
 
+// pauseCleaner keeps the cleaner from working, in virtual time.
+func pauseCleaner(s *Store) (resume func()) {
+	synctest.Wait()
+	c := &s.rooms().cleaner
+	c.mu.Lock()
+	return c.mu.Unlock
+}
+
 // emptyByCrew empties segments while the cleaner has no reason to use the crew itself.
 func emptyByCrew(s *Store, list []uint32, why purpose) {
 	w := &s.rooms().cleaner.crew
@@ -110,7 +118,7 @@ func TestCrewTakesTurns(t *testing.T) {
 		for _, m := range w.movers() {
 			rests += m.out[coldStreams].rest()
 		}
-		if counted := s.rests[streamCapacity].Load(); counted != rests {
+		if counted := s.rests[restsOfHelpers].Load(); counted != rests {
 			t.Errorf("the open segments have %d free bytes, %d are counted", rests, counted)
 		}
 		mustTakeOut(t, s, s.segs.DiskOf(w.helpers[0].out[coldStreams].segment).ID)
@@ -154,8 +162,7 @@ func TestCrewNeedsRoom(t *testing.T) {
 		poured(t, s, 200)
 		n, w := withBlocks(s, disks.Flash)[0], &s.rooms().cleaner.crew
 		h := w.helperFor(n, toMakeWay)
-		synctest.Wait()
-		s.rooms().cleaner.mu.Lock()
+		resume := pauseCleaner(s)
 		leaveFree(s, disks.Capacity, 0)
 		if w.helperFor(n, toMakeWay) != nil {
 			t.Error("a helper begins without room")
@@ -163,7 +170,7 @@ func TestCrewNeedsRoom(t *testing.T) {
 		if h.empty(n, toMakeWay); withBlocks(s, disks.Flash)[0] != n {
 			t.Error("the helper has written to flash, or given the segment up")
 		}
-		s.rooms().cleaner.mu.Unlock()
+		resume()
 		mustClose(t, s)
 	})
 }
@@ -173,24 +180,9 @@ func TestCrewInFullPool(t *testing.T) {
 	oneClient(t)
 	t.Parallel()
 	s := newTiers(t, 16<<20, 36<<20, 36<<20).start()
-	const run = 8
-	blocks := int(s.Room().Usable*95/100/(dedup.BlockSize+160)) / run * run
-	v, c := poured(t, s, blocks)
-	shift, rng, seq := make([]uint64, blocks/run), testRand(1), v.Meta().Durable.Seq
-	content := func(i uint64) []byte { return noise(shift[i/run]<<32 + i) }
-	for range 2 * len(shift) {
-		at := rng.IntN(len(shift))
-		shift[at]++
-		var data []byte
-		for i := range run {
-			data = append(data, content(uint64(at*run+i))...)
-		}
-		seq++
-		c.must(c.write(1, seq, vol.BlockNo(at*run), data))
-	}
-	mustRead(t, v, blocks, content)
-	mustCheck(t, s)
-	if mustClose(t, s); s.rooms().cleaner.crew.hired == 0 {
+	p := newCrowded(t, s, 8)
+	p.overwrite(2 * len(p.shift))
+	if p.mustEnd(t); s.rooms().cleaner.crew.hired == 0 {
 		t.Error("no helper has worked")
 	}
 }

@@ -110,8 +110,7 @@ func TestFullCapacityDelaysNobody(t *testing.T) {
 		s := newTiers(t, 48<<20, 8<<20).start()
 		tiers := &s.rooms().tiers
 		poured(t, s, 3000)
-		synctest.Wait()
-		s.rooms().cleaner.mu.Lock()
+		resume := pauseCleaner(s)
 		for class, left := range []int32{disks.Flash: 8, disks.Capacity: capacityKept} {
 			leaveFree(s, disks.Class(class), left)
 			possible := tiers.demote()
@@ -119,7 +118,7 @@ func TestFullCapacityDelaysNobody(t *testing.T) {
 				t.Errorf("class %d is full: demotion is %v, and a MiB waits %v", class, possible, wait)
 			}
 		}
-		s.rooms().cleaner.mu.Unlock()
+		resume()
 		mustClose(t, s)
 	})
 }

@@ -73,7 +73,7 @@
 //
 //	cleaner.go victims.go stall.go  when to clean, and which segments; deciding that the pool is full
 //	emptying.go mover.go         moving all live data out of a segment
-//	crew.go heads.go             more movers, which keep all capacity disks busy
+//	crew.go heads.go             more movers, which keep several disks busy
 //	written.go                   which blocks were written to a segment
 //	segmentcopy.go               which parts of a segment a mover reads
 //	segmentread.go unread.go     reading a segment, around its bad sectors; trying again later

@@ -48,7 +48,7 @@ func (c *mover) begin(n uint32, why purpose) (taken bool) {
 		seg.SetEmptying(true)
 		c.segs.Hold(format.MakeAddr(n, 0))
 		c.route = routeOf(c.segs, n, why, l)
-		c.to = c.streamFor(seg.Stream(), c.capacity || c.helper, l.short(), why)
+		c.to = c.streamFor(seg.Stream(), c.capacity, l.short(), why)
 		c.squeeze = c.squeeze || c.packing.eager
 	})
 	return taken

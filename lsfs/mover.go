@@ -20,7 +20,7 @@ import (
 //	log       makes the write durable, then posts the moves as tasks (DURABLE)
 type mover struct {
 	*moving
-	helper bool // of the crew: it writes only to capacity
+	helper bool // of the crew
 
 	// turn is held while a segment is chosen, and while it is emptied, I/O included: one at a time. Its holder owns the
 	// fields below.

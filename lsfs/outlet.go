@@ -16,6 +16,7 @@ type outlet struct {
 	room       *room
 	log        *logWriter
 	kind       uint8
+	account    uint8  // of room.rests
 	segment    uint32 // NoSegment: none is open
 	generation uint64
 	offset     uint32
@@ -25,7 +26,7 @@ type outlet struct {
 }
 
 func (st *outlet) init(r *room, log *logWriter, kind uint8) {
-	st.s, st.room, st.log, st.kind, st.segment = r.state, r, log, kind, format.NoSegment
+	st.s, st.room, st.log, st.kind, st.account, st.segment = r.state, r, log, kind, kind, format.NoSegment
 }
 
 // spareBytes is how many bytes fit the open segment, headers included.
@@ -77,7 +78,7 @@ func (st *outlet) begin(n uint32) {
 	var gen [8]byte
 	_, _ = rand.Read(gen[:])
 	st.s.segs.Open(n, st.kind)
-	st.room.rests[st.kind].Add(int64(st.s.segs.Bytes))
+	st.room.rests[st.account].Add(int64(st.s.segs.Bytes))
 	st.segment, st.offset, st.generation = n, 0, binary.LittleEndian.Uint64(gen[:])
 	st.ages, st.bytes = 0, 0
 }
@@ -115,7 +116,7 @@ func (st *outlet) seal() {
 		written = uint64(st.ages / st.bytes)
 	}
 	s.segs.Seal(st.segment, written)
-	st.room.rests[st.kind].Add(-st.rest())
+	st.room.rests[st.account].Add(-st.rest())
 	st.segment = format.NoSegment
 }
 
@@ -167,7 +168,7 @@ func (st *outlet) extend(buf []byte, recordBytes, payloadOff, payloadLen int) (f
 		st.unflushed = append(st.unflushed, st.segment)
 	}
 	st.offset += uint32(total)
-	st.room.rests[st.kind].Add(-int64(total))
+	st.room.rests[st.account].Add(-int64(total))
 	st.log.stats.logBytes.Add(int64(total))
 	return base, nil
 }

@@ -102,6 +102,9 @@ func (r *rooms) furnishMovers(s *Store, c *Config) {
 		m.packing = recompressor{from: &s.ckpt.groups, put: m.put, news: s.news, packingCounts: &all.packed}
 		for i := range m.out {
 			m.out[i].init(&s.room, &s.log, streamCold+uint8(i))
+			if m.helper {
+				m.out[i].account = restsOfHelpers
+			}
 		}
 	}
 }

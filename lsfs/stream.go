@@ -24,7 +24,10 @@ const (
 )
 
 // rests are the free bytes in the open segments of each stream beside the log.
-type rests [streamCapacity + 1]atomic.Int64
+type rests [restsOfHelpers + 1]atomic.Int64
+
+// restsOfHelpers counts the segments of the crew's helpers apart, because the first mover cannot use their rest.
+const restsOfHelpers = streamCapacity + 1
 
 func (r *rests) sum() (bytes int64) {
 	for i := range r {

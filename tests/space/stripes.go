@@ -27,8 +27,9 @@ func stripes(args []string) error {
 	f.DurationVar(&s.length, "time", 2*time.Second, "of each measurement, and of the writes before it")
 	_ = f.Parse(args)
 	runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + 8) // each disk that sleeps takes one; real writes are asynchronous
-	fmt.Println("| disks | 1 MiB in flight | 16 MiB | 4K at random, 32 in flight | 512 | 512, after long use |")
-	fmt.Println("|" + strings.Repeat(" ---: |", 6))
+	fmt.Println("| disks | 1 MiB in flight | 16 MiB | 4K at random, 32 in flight | 512 | 64K at random, " +
+		"after long use | its p99, ms | garbage |")
+	fmt.Println("|" + strings.Repeat(" ---: |", 8))
 	for _, disks := range []int64{1, 2, 4, 8} {
 		fmt.Printf("| %d |", disks)
 		if err := s.withPool(disks); err != nil {
@@ -50,8 +51,8 @@ type striped struct {
 	written uint64
 }
 
-// The size of all disks together, and the blocks of the volume.
-const stripedBytes, stripedBlocks = 16 << 30, 4 << 30 / dedup.BlockSize
+// The size of all disks together, and the blocks of the volume: nine tenths of what they can hold.
+const stripedBytes, stripedBlocks = 16 << 30, 21 << 29 / dedup.BlockSize
 
 func (s *striped) withPool(disks int64) error {
 	s.paced, s.written = nil, 0
@@ -77,13 +78,22 @@ func (s *striped) row() error {
 	rng := rand.New(rand.NewPCG(1, 1))
 	inOrder := func() uint64 { return s.written % stripedBlocks }
 	random := func() uint64 { return rng.Uint64N(stripedBlocks) }
-	age := func() error {
-		l, end := s.load(512, 1), s.written+2*stripedBlocks
-		s.write(l, random, func() bool { return end < s.written })
-		return l.failed
-	}
-	return errors.Join(s.cell(s.load(4, part), inOrder), s.cell(s.load(64, part), inOrder),
-		s.cell(s.load(32, 1), random), s.cell(s.load(512, 1), random), age(), s.cell(s.load(512, 1), random))
+	return errors.Join(s.cell(s.load(4, part), inOrder, s.length), s.cell(s.load(64, part), inOrder, s.length),
+		s.cell(s.load(32, 1), random, s.length), s.cell(s.load(512, 1), random, s.length), s.aged(rng))
+}
+
+// aged prints the cells of a pool that was filled, and then overwritten at random. Hosts may write faster than the
+// cleaner frees space, as long as some is free. So this measurement is longer.
+func (s *striped) aged(rng *rand.Rand) error {
+	const run = 16
+	l, random := s.load(32, run), func() uint64 { return rng.Uint64N(stripedBlocks/run) * run }
+	s.written = 0
+	s.write(l, func() uint64 { return s.written }, func() bool { return stripedBlocks <= s.written })
+	s.write(l, random, func() bool { return 2*stripedBlocks <= s.written })
+	err := s.cell(l, random, 6*s.length)
+	room := s.pool.Room()
+	fmt.Printf(" %.0f | %d %% |", ms(l.percentile(0.99)), 100*room.Garbage/room.Size)
+	return err
 }
 
 // load writes blocks that are stored whole. They are zeros, so that the files need no room for them.
@@ -101,7 +111,7 @@ func (s *striped) write(l *load, next func() uint64, done func() bool) {
 }
 
 // cell prints the MiB that a load writes in a second. Only meanwhile the disks are slow.
-func (s *striped) cell(l *load, next func() uint64) error {
+func (s *striped) cell(l *load, next func() uint64, length time.Duration) error {
 	for _, d := range s.paced {
 		d.Set(s.rate<<20, s.flush)
 		defer d.Set(0, 0)
@@ -109,7 +119,7 @@ func (s *striped) cell(l *load, next func() uint64) error {
 	var began time.Time
 	for range 2 {
 		began = time.Now()
-		s.write(l, next, func() bool { return s.length < time.Since(began) })
+		s.write(l, next, func() bool { return length < time.Since(began) })
 	}
 	fmt.Printf(" %.0f |", float64(len(l.lats)*l.blocks)*dedup.BlockSize/(1<<20)/time.Since(began).Seconds())
 	return l.failed
