@@ -59,6 +59,19 @@ func TestBudgetIsDivided(t *testing.T) {
 	}
 }
 
+// TestBudgetIsSharedWithGraves: in a large pool, graves take a 32nd of the budget from the frames.
+func TestBudgetIsSharedWithGraves(t *testing.T) {
+	const ram = 32 << 20
+	r := newRig(t, 1, 64<<30)
+	r.format(format.SegmentMax)
+	r.cfg.MetadataRAM, r.cfg.MetadataBytes, r.cfg.IndexBytes = ram, 0, 0
+	s := r.start()
+	defer mustClose(t, s)
+	if want := (ram/2 - ram/32) / format.PageSize; int(s.pg.Frames()) != want { // index and directory take a half
+		t.Errorf("%d frames, want %d", s.pg.Frames(), want)
+	}
+}
+
 // TestBudgetIsKept opens a pool with a budget, and one that has outgrown it.
 func TestBudgetIsKept(t *testing.T) {
 	r := newRig(t, 1, 16<<20)

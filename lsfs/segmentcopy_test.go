@@ -118,6 +118,21 @@ func TestDeadRunsAreNotRead(t *testing.T) {
 	}
 }
 
+// TestGravesOfOneSegment: the pages that were omitted of one segment are read of the next, where they are headers.
+func TestGravesOfOneSegment(t *testing.T) {
+	t.Parallel()
+	p := newThinned(t, noise, inRuns)
+	p.mustEmpty(t)
+	c := newClient(t, p.Store)
+	c.must(c.write(1, p.Volume(1).Meta().Durable.Seq+1, 0, noise(0)))
+	if err := (core{p.Store}).turnTheLog(); err != nil {
+		t.Fatal(err)
+	}
+	if n := readToEmpty(p.Store, p.disk, addrOf(t, p.Store, 0).Segment()); n != thinnedSegment {
+		t.Errorf("%d bytes were read", n)
+	}
+}
+
 // TestBadSectorBesideGraves: only the block on a bad sector stays, and not the others of its read.
 func TestBadSectorBesideGraves(t *testing.T) {
 	t.Parallel()
