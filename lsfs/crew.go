@@ -15,7 +15,7 @@ import (
 //
 // In a pool of flash, helpers share the disks with the log. So they work only when so few segments are free that the
 // cleaner sets the rate of hosts. Using them as soon as garbage passes its bound was tried: that keeps the bound, but
-// moves far more blocks for the same rate.
+// hosts get no faster, and the emptied segments are fuller.
 type crew struct {
 	first   *mover
 	helpers [helpersMax]mover
@@ -29,9 +29,8 @@ const (
 	helpersMax = 16
 	// helpersOfDisk is the number of helpers for each capacity disk: one uses it, and one reads flash or posts moves.
 	helpersOfDisk = 2
-	// flashHelpersMax is the most helpers in a pool of flash, which has one for each disk. The committing role cannot
-	// take the moves of more.
-	flashHelpersMax = 8
+	// flashHelpersMax is the most helpers in a pool of flash, which has one for each disk. Writes use no more disks.
+	flashHelpersMax = stripesMax
 	// helperSegments is the number of segments that a class needs for each open segment of a helper. No other stream
 	// can use the rest of such a segment.
 	helperSegments = 64

@@ -13,7 +13,7 @@ import (
 // Unreadable pages are zeros in the copy, so their blocks stay, and the others can move.
 type segmentCopy struct {
 	segs  *disks.Segments
-	reads *device.ReadPool
+	reads *device.ReadPool // for flash, so that several movers do not block a processor each
 
 	buf     []byte
 	graves  disks.Graves // when the segment was read
@@ -43,9 +43,11 @@ func (c *segmentCopy) read(n uint32) *CorruptError {
 	c.segs.Inspect(func() { c.graves = append(c.graves[:0], c.segs.Graves(n)...) })
 	c.around = newSkipper(c.segs, format.MakeAddr(n, 0))
 	clear(c.omitted)
-	if c.segs.DiskOf(n).Class == disks.Flash {
-		c.omitGraves()
+	if c.segs.DiskOf(n).Class == disks.Capacity {
+		c.around.readAll(c.buf) // gaps spare a rotating disk nothing, and it would hold up other reads of c.reads
+		return c.failure()
 	}
+	c.omitGraves()
 	for page := 0; page < len(c.omitted) && c.around.ok(); page += partPages {
 		c.readPart(page, false)
 	}
@@ -80,10 +82,6 @@ func (c *segmentCopy) readPart(first int, omitted bool) {
 		}
 		start = end + 1
 	}
-	if len(c.runs) == 1 {
-		c.around.read(c.runs[0].P, c.runs[0].Off) // not by the pool, which a rotating disk would hold up
-		return
-	}
 	for i := range c.runs {
 		c.batch = append(c.batch, &c.runs[i])
 	}
@@ -104,6 +102,7 @@ func (c *segmentCopy) block(at format.Addr, n uint16) ([]byte, *CorruptError) {
 	return c.buf[at.Offset():][:n], c.failure()
 }
 
+// failure returns the damage if too many pages are unreadable.
 func (c *segmentCopy) failure() *CorruptError {
 	if c.around.ok() {
 		return nil

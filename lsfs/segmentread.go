@@ -14,9 +14,7 @@ const unreadableMost = 16
 // skips up to unreadableMost unreadable pages, and returns the error of the last one. ok is false if there are more.
 func readAround(segs *disks.Segments, start format.Addr, buf []byte) (damage *CorruptError, ok bool) {
 	k := newSkipper(segs, start)
-	for at := 0; at < len(buf) && k.ok(); at += fillPart {
-		k.read(buf[at:min(at+fillPart, len(buf))], k.off+int64(at))
-	}
+	k.readAll(buf)
 	return k.damage, k.ok()
 }
 
@@ -36,10 +34,12 @@ func newSkipper(segs *disks.Segments, start format.Addr) skipper {
 	return skipper{segs: segs, start: start, device: d, off: off}
 }
 
-// read reads a range of the device.
-func (k *skipper) read(p []byte, at int64) {
-	if k.device.ReadAt(p, at) != nil {
-		readByPage(k.device, p, at, k.skip)
+// readAll fills buf from start on, unless too many pages are unreadable.
+func (k *skipper) readAll(buf []byte) {
+	for at := 0; at < len(buf) && k.ok(); at += fillPart {
+		if part, off := buf[at:min(at+fillPart, len(buf))], k.off+int64(at); k.device.ReadAt(part, off) != nil {
+			readByPage(k.device, part, off, k.skip)
+		}
 	}
 }
 

@@ -52,7 +52,7 @@ type striped struct {
 }
 
 // The size of all disks together, and the blocks of the volume: nine tenths of what they can hold.
-const stripedBytes, stripedBlocks = 16 << 30, 21 << 29 / dedup.BlockSize
+const stripedBytes, stripedBlocks = 16 << 30, 10752 << 20 / dedup.BlockSize
 
 func (s *striped) withPool(disks int64) error {
 	s.paced, s.written = nil, 0
