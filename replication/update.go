@@ -14,11 +14,11 @@ import (
 func (n *Node) Update(records []Record, nodes []NodeID) {
 	n.mu.Lock()
 	peers := maps.Clone(*n.peers.Load())
+	var dialers []*dialer
 	for _, id := range nodes {
 		if id != n.self && peers[id] == nil {
-			p := newPeer(id)
-			peers[id] = p
-			n.spawn((&dialer{peer: p, node: n}).run)
+			peers[id] = newPeer(id)
+			dialers = append(dialers, &dialer{peer: peers[id], node: n})
 		}
 	}
 	for id, p := range peers {
@@ -48,6 +48,9 @@ func (n *Node) Update(records []Record, nodes []NodeID) {
 		}
 	}
 	n.volumes.Store(&volumes)
+	for _, d := range dialers {
+		n.spawn(d.run) // not earlier: only the answer to its greeting tells a volume that the peer has no copy (B2)
+	}
 	n.mu.Unlock()
 
 	for _, v := range gone {
