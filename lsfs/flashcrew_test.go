@@ -7,8 +7,6 @@ import (
 	"time"
 
 	"github.com/twinsan/twinsan/dedup"
-	"github.com/twinsan/twinsan/lsfs/device"
-	"github.com/twinsan/twinsan/lsfs/device/devicetest"
 	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/vol"
 )
@@ -29,12 +27,7 @@ func TestFlashCrewRate(t *testing.T) {
 		const rate, run = 32 << 20, 16
 		r := newFlashes(t, 4)
 		r.cfg.GarbageMax = 10
-		r.cfg.OpenDevice = func(path string) (device.Device, error) {
-			d, err := r.open(path)
-			paced := devicetest.Pace(d)
-			paced.Set(rate, 0)
-			return paced, err
-		}
+		r.paceAll(rate, 0)
 		s := r.start()
 		p := newCrowded(t, s, run)
 		p.overwrite(len(p.shift) / 8)

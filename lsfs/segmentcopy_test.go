@@ -14,7 +14,7 @@ import (
 // thinned is a pool with one segment of blocks, of which most were unmapped.
 type thinned struct {
 	*Store
-	disk    *devicetest.Disk
+	rig     *rig
 	at      []format.Addr // of all blocks, also the dead ones
 	content func(i uint64) []byte
 }
@@ -26,7 +26,7 @@ func newThinned(t *testing.T, content func(uint64) []byte, stays func(i int, e *
 	r := newRig(t, 1, 256<<20)
 	r.format(thinnedSegment)
 	r.cfg.ScrubInterval = -1
-	p := &thinned{Store: r.start(), disk: r.disks["disk0"]}
+	p := &thinned{Store: r.start(), rig: r}
 	t.Cleanup(func() { mustClose(t, p.Store) })
 	mustCreate(t, p.Store, 1, thinnedBlocks)
 	fill(newClient(t, p.Store), 1, new(vol.Seq), thinnedBlocks, content)
@@ -74,7 +74,7 @@ func readToEmpty(s *Store, disk *devicetest.Disk, segment uint32) int64 {
 // mustEmpty empties the segment, which must go without damage, and returns the number of bytes that were read.
 func (p *thinned) mustEmpty(t *testing.T) int64 {
 	t.Helper()
-	read := readToEmpty(p.Store, p.disk, p.at[0].Segment())
+	read := readToEmpty(p.Store, p.rig.disks["disk0"], p.at[0].Segment())
 	if left, damage := p.left(), p.stats.damage.checksums.Load(); left > 0 || damage > 0 {
 		t.Errorf("%d bytes have stayed; %d reports of damage", left, damage)
 	}
@@ -85,10 +85,7 @@ func (p *thinned) mustEmpty(t *testing.T) int64 {
 func (p *thinned) left() int64 { return int64(core{p.Store}.liveBytes(p.at[0].Segment())) }
 
 // refuse makes so many pages unreadable, from that of a block on.
-func (p *thinned) refuse(block int, pages int64) {
-	_, off := p.segs.Locate(p.at[block] &^ (format.PageSize - 1))
-	p.disk.FailRange(devicetest.Read, off, off+pages*format.PageSize, nil)
-}
+func (p *thinned) refuse(block int, pages int64) { p.rig.refusePages(p.Store, p.at[block], pages) }
 
 func inRuns(i int, _ *format.Entry) bool { return i%64 >= 50 && i%64 < 58 }
 
@@ -128,7 +125,7 @@ func TestGravesOfOneSegment(t *testing.T) {
 	if err := (core{p.Store}).turnTheLog(); err != nil {
 		t.Fatal(err)
 	}
-	if n := readToEmpty(p.Store, p.disk, addrOf(t, p.Store, 0).Segment()); n != thinnedSegment {
+	if n := readToEmpty(p.Store, p.rig.disks["disk0"], addrOf(t, p.Store, 0).Segment()); n != thinnedSegment {
 		t.Errorf("%d bytes were read", n)
 	}
 }

@@ -16,12 +16,18 @@ import (
 // refusal is how long a disk for servers tries to read a bad sector.
 const refusal = 7 * time.Second
 
+// refusePages makes so many pages unreadable, and returns their disk.
+func (r *rig) refusePages(s *Store, from format.Addr, pages int64) *devicetest.Disk {
+	d, off := s.segs.Locate(from &^ (format.PageSize - 1))
+	disk := r.disks[d.Path()]
+	disk.FailRange(devicetest.Read, off, off+pages*format.PageSize, nil)
+	return disk
+}
+
 // refuseSlowly makes so many pages unreadable, and each failed read of the disk take its time. It returns the number of
 // these reads.
 func (r *rig) refuseSlowly(s *Store, from format.Addr, pages int64) *atomic.Int64 {
-	d, off := s.segs.Locate(from &^ (format.PageSize - 1))
-	disk, refused := r.disks[d.Path()], new(atomic.Int64)
-	disk.FailRange(devicetest.Read, off, off+pages*format.PageSize, nil)
+	disk, refused := r.refusePages(s, from, pages), new(atomic.Int64)
 	disk.Observe(func(op devicetest.Op) {
 		if op.Err != nil {
 			refused.Add(1)

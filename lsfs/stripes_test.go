@@ -24,6 +24,16 @@ func (r *rig) stripeOften() *rig {
 	return r
 }
 
+// paceAll gives each disk a rate in bytes a second, and a time for its flushes.
+func (r *rig) paceAll(rate int64, flush time.Duration) {
+	r.cfg.OpenDevice = func(path string) (device.Device, error) {
+		d, err := r.open(path)
+		paced := devicetest.Pace(d)
+		paced.Set(rate, flush)
+		return paced, err
+	}
+}
+
 // stripeDisks lists the disks with open stripes, sorted.
 func stripeDisks(s *Store) (paths []string) {
 	s.enter()
@@ -80,12 +90,7 @@ func TestStripesRate(t *testing.T) {
 			r := newRig(t, 1, 64<<20, 64<<20, 64<<20, 64<<20).stripeOften()
 			r.format(segment)
 			r.cfg.portions.stripe, r.cfg.portions.trials = 32<<10, trialsApart
-			r.cfg.OpenDevice = func(path string) (device.Device, error) {
-				d, err := r.open(path)
-				paced := devicetest.Pace(d)
-				paced.Set(rate, x.flush)
-				return paced, err
-			}
+			r.paceAll(rate, x.flush)
 			s := r.start()
 			v, began := mustCreate(t, s, 1, 8*writes), time.Now()
 			pourAtOnce(t, s, writes)
