@@ -85,6 +85,7 @@
 //	scrubpages.go refcheck.go scrubblocks.go scrubsegments.go scrubcommits.go scrubproof.go
 //	repairer.go repairwalk.go repairtour.go  finding intact copies of many damaged blocks. These come from:
 //	scrubrepair.go refetch.go repairchosen.go  a scrub; the cleaner, or a device that was given up; a read
+//	placelist.go repairqueue.go  the places of such blocks; their copies under way
 //	explain.go                   what the bytes of a pool are used for
 //	check.go checkrefs.go rest.go dump.go  verifying all counters while operations wait; printing the store for people
 //	salvage.go adopt.go          beginning a pool anew with the blocks of the remaining devices

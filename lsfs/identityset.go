@@ -6,8 +6,12 @@ import "math/bits"
 // together are damaged together.
 type identitySet map[uint64]uint64
 
-// setWordsMax is the size at which a set counts as full: some 36 MiB, for up to 256 GiB of blocks.
-const setWordsMax = 1 << 20
+const (
+	// setWordBytes is the most RAM that a word takes.
+	setWordBytes = 36
+	// setBytesMax is the size at which a set counts as full. That is for up to 256 GiB of blocks.
+	setBytesMax = setWordBytes << 20
+)
 
 func (s identitySet) add(b BID) { s[b.slot()/64] |= 1 << (b.slot() % 64) }
 
@@ -27,4 +31,6 @@ func (s identitySet) count() (n uint64) {
 	return n
 }
 
-func (s identitySet) full() bool { return len(s) >= setWordsMax }
+func (s identitySet) bytes() int { return len(s) * setWordBytes }
+
+func (s identitySet) full() bool { return setBytesMax <= s.bytes() }

@@ -15,7 +15,7 @@ import (
 
 // refetcher empties bad segments, by fetching their blocks from other replicas. A segment is bad if its device was
 // given up, or if the cleaner cannot move all of its data. The refetcher reads only metadata here: the identities say
-// which blocks these are, the maps where they are. It leaves operations half of the time, and reports no block as lost.
+// which blocks these are, the maps where they are. It reports no block as lost.
 // A segment of a leaving device gets attempts until it is empty. Any other segment gets one, and then waits for a
 // scrub.
 type refetcher struct {
@@ -30,6 +30,9 @@ type refetcher struct {
 
 	spots     atomic.Pointer[DonorSpots]
 	tourBytes int
+	// setBytes bounds the set of wanted blocks. Each set takes a walk of all maps and a pass of the donor's disks, so
+	// the bound grows with the pool.
+	setBytes int
 
 	tried   map[uint32]bool // bad segments that have had an attempt
 	fetched int64           // blocks of this attempt
@@ -166,7 +169,7 @@ func (k *refetcher) blocks(ctx context.Context, chosen func(format.Addr) bool) e
 			}
 		})
 		err := k.rest(ctx, 0, time.Since(began))
-		if err == nil && job.blocks.full() {
+		if err == nil && k.setBytes <= job.blocks.bytes() {
 			err = k.fetchAll(ctx, job)
 			clear(job.blocks)
 		}
@@ -177,7 +180,7 @@ func (k *refetcher) blocks(ctx context.Context, chosen func(format.Addr) bool) e
 	return k.fetchAll(ctx, job)
 }
 
-// fetchAll repairs the blocks of a job. Scattered blocks come first, in the order of the donor's disks.
+// fetchAll repairs the blocks of a job. Fragmented blocks come first, in the order of the donor's disks.
 func (k *refetcher) fetchAll(ctx context.Context, job placeRepairs) error {
 	if spots := k.spots.Load(); spots != nil && len(job.blocks) > 0 {
 		t := repairTour{repairer: &k.repairer, job: job, spots: *spots, bytes: k.tourBytes}

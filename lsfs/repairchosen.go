@@ -27,13 +27,13 @@ func (v *Volume) RepairChosen(ctx context.Context, start vol.BlockNo, index []ui
 		}
 	}
 	k := newRepairer(s, donor)
-	list := unread.take()
+	list, plain := unread.take(), make([]byte, dedup.BlockSize)
 	k.replace(ctx, list)
 	for i := range list {
 		if r := &list[i]; r.err == nil {
 			replaced++
-		} else if errors.Is(r.err, errNoRoom) && dedup.Decode(k.plain[:], r.copy.Encoding, r.copy.Data) == nil {
-			s.l1.Put(uint64(r.bid), k.plain[:])
+		} else if errors.Is(r.err, errNoRoom) && dedup.Decode(plain, r.copy.Encoding, r.copy.Data) == nil {
+			s.l1.Put(uint64(r.bid), plain)
 		}
 	}
 	return replaced, s.Failure()

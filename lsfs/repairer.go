@@ -15,6 +15,9 @@ import (
 // against the fingerprints. Donor may block, and may be called concurrently.
 type Donor func(ctx context.Context, list []Wanted)
 
+// DonorBlocks is how many neighbours in the list of a Donor are worth one read of it.
+const DonorBlocks = readBlocks
+
 // ErrNoDonor is the error of a Wanted block for which no other replica could be asked.
 var ErrNoDonor = errors.New("no other node is in reach")
 
@@ -30,22 +33,22 @@ type Wanted struct {
 // repairer replaces damaged blocks by intact copies: from RAM, from an equal block of this pool, or from another
 // replica. A replica finds a block by its fingerprint only while its index has it, which in a large pool is rare. Else
 // it needs a place of the block, and finding places takes a walk of all maps (byPlace). A repairer is for one
-// goroutine.
+// goroutine, except for fetch.
 type repairer struct {
 	core   repairStore
 	donor  Donor
-	red    *dedup.Reducer
-	plain  [dedup.BlockSize]byte
+	key    dedup.Key
 	pauses yielding
 }
 
 func newRepairer(s *Store, donor Donor) repairer {
-	return repairer{core: core{s}, donor: donor, red: dedup.NewReducer(s.cfg.Key)}
+	return repairer{core: core{s}, donor: donor, key: s.cfg.Key}
 }
 
 // repairStore is what repairing blocks needs of the store.
 type repairStore interface {
 	entry(b BID, e *format.Entry, f func()) (alive bool, err error)
+	fetchEntries(list []BID)
 	holders() []*Volume
 	leafWalk(throttle readThrottle, f func(v vol.ID, first uint64, leaf uint32, data []byte)) *leafWalk
 	cachedBlock(b BID, block []byte) bool
@@ -66,26 +69,27 @@ type repair struct {
 // copyless says whether the attempt has found no intact copy.
 func (r *repair) copyless() bool { return r.err != nil && !errors.Is(r.err, errNoRoom) }
 
-// So many blocks are fetched at once, and so many are stored with one commit, for which operations wait.
-const fetchedTogether, storedTogether = 512, 128
+// So many blocks are fetched at once by replace, and so many are stored with one commit, for which operations wait.
+const fetchedTogether, storedTogether = 2 * DonorBlocks, 128
 
 // replace attempts all repairs of a list.
 func (k *repairer) replace(ctx context.Context, list []repair) {
 	for part := range slices.Chunk(list, fetchedTogether) {
 		k.fetch(ctx, part)
-		var found []*repair
-		for i := range part {
-			r := &part[i]
-			if r.err == nil {
-				r.err = decodeCopy(k.plain[:], &r.copy, &r.e.Fingerprint, k.red)
-			}
-			if r.err == nil {
-				found = append(found, r)
-			}
+		k.storeAll(part)
+	}
+}
+
+// storeAll stores the copies that fetch has found.
+func (k *repairer) storeAll(list []repair) {
+	var found []*repair
+	for i := range list {
+		if list[i].err == nil {
+			found = append(found, &list[i])
 		}
-		for together := range slices.Chunk(found, storedTogether) {
-			k.store(together)
-		}
+	}
+	for together := range slices.Chunk(found, storedTogether) {
+		k.store(together)
 	}
 }
 
@@ -109,31 +113,35 @@ func (k *repairer) store(list []*repair) {
 	}
 }
 
-// fetch gets a copy of each block, or else sets its error.
+// fetch gets a verified copy of each block, or else sets its error. Concurrent calls are allowed.
 func (k *repairer) fetch(ctx context.Context, list []repair) {
+	red, plain := dedup.NewReducer(k.key), make([]byte, dedup.BlockSize)
 	var wanted []Wanted
 	var of []*repair
 	for i := range list {
 		r := &list[i]
-		r.copy, r.err = k.ownCopy(ctx, &r.suspect)
+		r.copy, r.err = k.ownCopy(ctx, &r.suspect, plain, red)
 		if r.err != nil && r.e.Fingerprint != (dedup.Fingerprint{}) { // a missing identity has no fingerprint
 			wanted, of = append(wanted, Wanted{Fingerprint: r.e.Fingerprint, Places: r.places}), append(of, r)
 		}
 	}
-	if len(wanted) == 0 {
-		return
+	if len(wanted) > 0 {
+		k.donor(ctx, wanted)
 	}
-	k.donor(ctx, wanted)
 	for i, r := range of {
 		r.copy, r.err = wanted[i].Block, wanted[i].Err
 	}
+	for i := range list {
+		if r := &list[i]; r.err == nil {
+			r.err = decodeCopy(plain, &r.copy, &r.e.Fingerprint, red)
+		}
+	}
 }
 
-// ownCopy looks for the content of a block in the cache, and among the other blocks of this pool.
-func (k *repairer) ownCopy(ctx context.Context, l *suspect) (dedup.Block, error) {
-	plain := k.plain[:]
-	if k.core.cachedBlock(l.bid, plain) && k.red.Fingerprint(plain) == l.e.Fingerprint {
-		enc, data := k.red.Encode(make([]byte, 0, dedup.EncodeRoom), plain, l.e.Encoding != dedup.Raw)
+// ownCopy looks for the content of a block in the cache, and among the other blocks of this pool. plain is scratch.
+func (k *repairer) ownCopy(ctx context.Context, l *suspect, plain []byte, red *dedup.Reducer) (dedup.Block, error) {
+	if k.core.cachedBlock(l.bid, plain) && red.Fingerprint(plain) == l.e.Fingerprint {
+		enc, data := red.Encode(make([]byte, 0, dedup.EncodeRoom), plain, l.e.Encoding != dedup.Raw)
 		return dedup.Block{Fingerprint: l.e.Fingerprint, Encoding: enc, Data: data, Sum: dedup.Sum(data)}, nil
 	}
 	if l.e.Lost() { // an equal block may have been written since

@@ -16,9 +16,9 @@ import (
 // blockDonor is a donor that looks for one block.
 type blockDonor func(ctx context.Context, fp dedup.Fingerprint, places []Place) (dedup.Block, error)
 
-func (s *Store) setBlockDonor(d blockDonor) {
-	s.SetDonor(oneByOne(d), func(context.Context, vol.ID, []vol.BlockNo) []tour.Spot { return nil })
-}
+func (s *Store) setBlockDonor(d blockDonor) { s.SetDonor(oneByOne(d), noSpots) }
+
+func noSpots(context.Context, vol.ID, []vol.BlockNo) []tour.Spot { return nil }
 
 // oneByOne makes a donor that gets one block at a time.
 func oneByOne(d blockDonor) Donor {

@@ -1,7 +1,6 @@
 package lsfs
 
 import (
-	"cmp"
 	"context"
 
 	"github.com/twinsan/twinsan/lsfs/tour"
@@ -12,10 +11,7 @@ import (
 // nil if that is not known, or if the order of reads does not matter there. It may block.
 type DonorSpots func(ctx context.Context, id vol.ID, blocks []vol.BlockNo) []tour.Spot
 
-// DonorBlocks is how many neighbours in the list of a Donor are worth one read of it.
-const DonorBlocks = 64
-
-// repairTour repairs the blocks of a job that lie scattered on the donor's rotating disks, in the order of these disks.
+// repairTour repairs the blocks of a job that are fragmented on the donor's rotating disks, in the order of the disks.
 // It only saves time: repairer.byPlace follows, and attempts whatever is left.
 type repairTour struct {
 	*repairer
@@ -52,9 +48,10 @@ func (r *repairTour) walk(ctx context.Context, w *leafWalk, v *Volume) error {
 	}
 	r.met = nil
 	err := w.eachLiveLeaf(ctx, []*Volume{v}, func(int) (more bool, err error) {
-		n := len(r.met) / tour.LocateMax * tour.LocateMax
-		t.AddScattered(r.met[:n])
-		r.met = r.met[n:]
+		if len(r.met) >= tour.StretchBlocks {
+			t.AddFragmented(r.met)
+			r.met = r.met[:0]
+		}
 		if t.Full() {
 			err = r.travel(ctx, t, v)
 		}
@@ -63,26 +60,25 @@ func (r *repairTour) walk(ctx context.Context, w *leafWalk, v *Volume) error {
 	if err != nil {
 		return err
 	}
-	t.AddScattered(r.met)
+	t.AddFragmented(r.met)
 	return r.travel(ctx, t, v)
 }
 
 // travel empties a tour, and attempts its blocks.
 func (r *repairTour) travel(ctx context.Context, t *tour.Tour, v *Volume) error {
-	var met placeList
+	q := r.queue(ctx, r.job)
+	defer q.close()
 	for part := range t.Take(DonorBlocks) {
 		v.Expect(part)
 		for _, no := range part {
 			if l, err := v.locate(no, nil); err == nil && l.bid != 0 && r.job.blocks.has(l.bid) {
-				met.add(l, Place{v.id, no, 1})
+				q.add(l.bid, Place{v.id, no, 1})
 			}
 		}
-		if len(met.repairs)+DonorBlocks <= fetchedTogether && ctx.Err() == nil {
-			continue
-		}
-		if err := cmp.Or(ctx.Err(), r.attempt(ctx, r.job, met.take())); err != nil {
+		q.cut() // the next part is on another disk
+		if err := q.advance(); err != nil {
 			return err
 		}
 	}
-	return r.attempt(ctx, r.job, met.take())
+	return q.finish()
 }

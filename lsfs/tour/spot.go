@@ -48,3 +48,25 @@ func Scattered(spots []Spot) bool {
 	}
 	return pages > scatterMin*len(spots)
 }
+
+const (
+	// runBlocks is the length of a long run: its seek takes a fifth of the time.
+	runBlocks = 4 * seekPages
+	// StretchBlocks are enough to tell whether runs are long.
+	StretchBlocks = 4 * runBlocks
+)
+
+// fragmented says whether reading blocks in this order takes more seeks than long runs would.
+func fragmented(spots []Spot) bool {
+	seeks, head := 0, Spot(0)
+	for _, s := range spots {
+		if s.disk() == 0 {
+			continue
+		}
+		if head != 0 && seekPages <= max(s, head)-min(s, head) {
+			seeks++
+		}
+		head = s
+	}
+	return len(spots) < seeks*runBlocks
+}

@@ -46,6 +46,19 @@ func (t *Tour) Add(blocks []vol.BlockNo, spots []Spot) {
 	}
 }
 
+// AddFragmented adds about StretchBlocks ascending blocks, unless they are stored in long runs. It adds more than
+// AddScattered, and is for a caller that needs a part of a volume, which may all be on one disk. Long runs are read as
+// fast without a tour, and a tour would cut them.
+func (t *Tour) AddFragmented(blocks []vol.BlockNo) {
+	spots := make([]Spot, 0, len(blocks))
+	for part := range slices.Chunk(blocks, LocateMax) {
+		spots = append(spots, t.Locate(part)...)
+	}
+	if fragmented(spots) {
+		t.Add(blocks, spots)
+	}
+}
+
 // AddScattered adds the blocks that are scattered, judged by LocateMax at a time. It returns the others, in place.
 func (t *Tour) AddScattered(blocks []vol.BlockNo) (others []vol.BlockNo) {
 	others = blocks[:0]

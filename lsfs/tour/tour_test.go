@@ -86,6 +86,26 @@ func TestTourBytes(t *testing.T) {
 	}
 }
 
+func TestFragmented(t *testing.T) {
+	for _, c := range []struct {
+		name string
+		at   func(b uint64) Spot
+		want bool
+	}{
+		{"anywhere on flash", func(b uint64) Spot { return At(0, b<<20) }, false},
+		{"with headers between", func(b uint64) Spot { return At(1, b+b/250*3) }, false},
+		{"some on flash", func(b uint64) Spot { return At(uint16(b%2), b) }, false},
+		{"pieces in reverse order", func(b uint64) Spot { return At(1, b^64) }, false},
+		{"a segment on each disk", func(b uint64) Spot { return At(uint16(1+b/3000), b) }, false},
+		{"among three other streams", func(b uint64) Spot { return At(1, b+b/256*768) }, true},
+	} {
+		x := New(locator(func(b vol.BlockNo) Spot { return c.at(uint64(b)) }), 1)
+		if x.AddFragmented(firstBlocks(StretchBlocks)); x.Empty() == c.want {
+			t.Errorf("%s: fragmented is %t", c.name, !c.want)
+		}
+	}
+}
+
 func TestScattered(t *testing.T) {
 	for _, c := range []struct {
 		name string
