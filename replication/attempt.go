@@ -205,7 +205,7 @@ func (s *resync) places(now Instant) int32 {
 	case !kept && s.schedule != (schedule{}): // it is late
 		return queue.share(sentChunks)
 	}
-	return queue.share(int32(min(max(t.usualWrite()/chunkWait, parallelChunks), sentChunks)))
+	return queue.share(t.placesBesideHosts())
 }
 
 // begins records the work of this attempt. away is nil if there is no list of what the replica missed. resumed is the

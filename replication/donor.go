@@ -27,8 +27,18 @@ func (n *Node) takeFetch(l *link.Link, h wire.Header, meta, data []byte) (err er
 	return nil
 }
 
-// serveFetch reads blocks for another node's repair: those of index, or without one the block of fp.
+// serveFetch sends blocks for another node's repair, when it is their turn.
 func (n *Node) serveFetch(l *link.Link, h wire.Header, fp dedup.Fingerprint, index []uint32) {
+	_, err := n.fetches.serving.pass(n.ctx, len(index), func() ([]dedup.Block, error) {
+		return n.answerFetch(l, h, fp, index)
+	})
+	if err != nil {
+		l.ReplyError(h, err)
+	}
+}
+
+// answerFetch sends the blocks of index, or without one the block of fp. It returns them, or an error to send instead.
+func (n *Node) answerFetch(l *link.Link, h wire.Header, fp dedup.Fingerprint, index []uint32) ([]dedup.Block, error) {
 	id, start := vol.ID(h.Volume), vol.BlockNo(h.Epoch-1)
 	blocks, err := make([]dedup.Block, 1), error(nil)
 	if index != nil {
@@ -41,11 +51,14 @@ func (n *Node) serveFetch(l *link.Link, h wire.Header, fp dedup.Fingerprint, ind
 		}
 	}
 	if err != nil {
-		l.ReplyError(h, err)
-		return
+		return nil, err
 	}
-	meta, data := wire.ContentParts(index, blocks)
-	l.Reply(h, meta, data)
+	if meta, data := wire.ContentParts(index, blocks); len(index) <= urgentBlocks {
+		l.Reply(h, meta, data)
+	} else {
+		l.ReplyAfterBacklog(h, meta, data)
+	}
+	return blocks, nil
 }
 
 // sourceOf returns a replica or snapshot of this node, or nil.

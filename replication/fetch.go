@@ -20,7 +20,22 @@ import (
 // Intact fetches blocks from any other nodes. Equal fingerprints mean equal content, so even a stale
 // replica is a safe source. Intact is the donor of the store (lsfs.Donor).
 func (n *Node) Intact(ctx context.Context, list []lsfs.Wanted) {
-	fetchWanted(n.donors(), list, ctx.Done())
+	nodes, f := n.donors(), &n.fetches
+	missing := fetchByPlace(ctx, nodes, list, &f.asking)
+	if len(missing) == 0 {
+		return
+	}
+	select {
+	case f.singles <- struct{}{}:
+		fetchEach(nodes, missing, ctx.Done())
+		<-f.singles
+	case <-ctx.Done():
+	}
+}
+
+// fetchUrgently is Intact for blocks that a read waits for. It passes no throttle.
+func fetchUrgently(ctx context.Context, nodes []*link.Link, list []lsfs.Wanted) {
+	fetchEach(nodes, fetchByPlace(ctx, nodes, list, nil), ctx.Done())
 }
 
 // donors returns the links to other nodes, always in the same order.
@@ -33,29 +48,30 @@ func (n *Node) donors() (links []*link.Link) {
 	return links
 }
 
-// fetchWanted asks one node after the other for the blocks of a list that are still missing.
-func fetchWanted(nodes []*link.Link, list []lsfs.Wanted, cancel <-chan struct{}) {
+// fetchByPlace calls fetchTogether for one node after the other, and returns the blocks that are still missing.
+func fetchByPlace(ctx context.Context, nodes []*link.Link, list []lsfs.Wanted, gate *fetchGate) []*lsfs.Wanted {
 	missing := make([]*lsfs.Wanted, len(list))
 	for i := range list {
 		missing[i], list[i].Err = &list[i], lsfs.ErrNoDonor
 	}
-	found := func(w *lsfs.Wanted) bool { return w.Err == nil }
 	for _, l := range nodes {
-		fetchTogether(l, missing, cancel)
-		missing = slices.DeleteFunc(missing, found)
-		fetchEach(l, missing, cancel)
-		missing = slices.DeleteFunc(missing, found)
+		fetchTogether(ctx, l, missing, gate)
+		missing = slices.DeleteFunc(missing, func(w *lsfs.Wanted) bool { return w.Err == nil })
 	}
+	return missing
 }
 
-// A call of fetchTogether asks for fetchBlocks at most, since the link's other frames wait behind its
-// answer. fetchCalls are under way at a time.
-const fetchBlocks, fetchCalls = lsfs.DonorBlocks, 4
+// fetchCalls of one list are under way at a time.
+const fetchCalls = 4
 
 // fetchTogether asks a node for the blocks at the first places of a list, with one call for many blocks
 // of a volume or snapshot: the node reads neighbours in one I/O. It takes the blocks that have the right
-// fingerprints. The order of list changes.
-func fetchTogether(l *link.Link, list []*lsfs.Wanted, cancel <-chan struct{}) {
+// fingerprints. The order of list changes. Without a gate, the calls are so short that they need none.
+func fetchTogether(ctx context.Context, l *link.Link, list []*lsfs.Wanted, gate *fetchGate) {
+	callBlocks := lsfs.DonorBlocks
+	if gate == nil {
+		callBlocks = urgentBlocks
+	}
 	place := func(w *lsfs.Wanted) (p lsfs.Place) {
 		if len(w.Places) > 0 {
 			p = w.Places[0]
@@ -67,7 +83,7 @@ func fetchTogether(l *link.Link, list []*lsfs.Wanted, cancel <-chan struct{}) {
 	var calls errgroup.Group
 	calls.SetLimit(fetchCalls)
 	for len(list) > 0 {
-		next := list[:min(len(list), fetchBlocks)]
+		next := list[:min(len(list), callBlocks)]
 		slices.SortFunc(next, func(a, b *lsfs.Wanted) int {
 			return cmp.Or(byVolume(a, b), cmp.Compare(place(a).Start, place(b).Start))
 		})
@@ -84,7 +100,9 @@ func fetchTogether(l *link.Link, list []*lsfs.Wanted, cancel <-chan struct{}) {
 			continue
 		}
 		calls.Go(func() error {
-			blocks, err := fetchAt(l, placeHeader(first.Volume, first.Start), part[0].Fingerprint, index, cancel)
+			blocks, err := gate.pass(ctx, len(index), func() ([]dedup.Block, error) {
+				return fetchAt(l, placeHeader(first.Volume, first.Start), part[0].Fingerprint, index, ctx.Done())
+			})
 			for i, b := range blocks {
 				if b.Fingerprint == part[i].Fingerprint {
 					part[i].Block, part[i].Err = b, nil
@@ -96,13 +114,15 @@ func fetchTogether(l *link.Link, list []*lsfs.Wanted, cancel <-chan struct{}) {
 	_ = calls.Wait() // the blocks that are left are asked for one by one
 }
 
-// fetchEach asks a node for each block of a list by itself.
-func fetchEach(l *link.Link, list []*lsfs.Wanted, cancel <-chan struct{}) {
+// fetchEach asks for each block of a list by itself, at one node after the other.
+func fetchEach(nodes []*link.Link, list []*lsfs.Wanted, cancel <-chan struct{}) {
 	var calls errgroup.Group
 	calls.SetLimit(fetchMost)
 	for _, w := range list {
 		calls.Go(func() error {
-			fetchOne(l, w, cancel)
+			for i := 0; i < len(nodes) && w.Err != nil; i++ {
+				fetchOne(nodes[i], w, cancel)
+			}
 			return nil
 		})
 	}

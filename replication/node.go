@@ -94,7 +94,8 @@ type Node struct {
 	borrows  atomic.Uint64 // loans asked for
 	refusals atomic.Int64  // requests refused because a pool had no room
 	resyncs  resyncQueue
-	throttle throttle // of resyncs
+	fetches  fetches
+	throttle throttle // of both
 	paces    *pace.Watch
 
 	missedRoom atomic.Int64 // chunks that the lists of missed blocks may still have

@@ -88,7 +88,7 @@ func (m *mender) repair(c chunkSource, bad *lsfs.CorruptError) error {
 func (m *mender) repairChosen(c chunkSource, start vol.BlockNo, index []uint32) bool {
 	first, last := start+vol.BlockNo(index[0]), start+vol.BlockNo(index[len(index)-1])
 	n, err := c.RepairChosen(m.ctx, start, index, func(ctx context.Context, list []lsfs.Wanted) {
-		fetchWanted(m.otherReplicas(), list, ctx.Done())
+		fetchUrgently(ctx, m.otherReplicas(), list)
 	})
 	if err != nil {
 		m.log.Warn("damaged blocks cannot be repaired together", "block", first, "err", err)

@@ -20,7 +20,7 @@ import (
 	"github.com/twinsan/twinsan/tests/lab"
 )
 
-var allRates = flag.Bool("resync.rates", false, "all links and disks of TestResyncRate, not two")
+var allRates = flag.Bool("resync.rates", false, "all cases of TestResyncRate and TestLostDiskRate")
 
 // TestResyncRate fills a replica over links and from and to disks of all speeds, in
 // virtual time: what processors do takes none, so what is measured is what the protocol

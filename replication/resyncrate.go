@@ -35,13 +35,14 @@ func (n *Node) Resyncs() ResyncState {
 	return ResyncState{int(n.resyncs.active.Load()), waiting, n.throttle.total.Load(), int64(limit)}
 }
 
-// adjustResyncs adjusts the rate of resyncs. It is called with each tick.
+// adjustResyncs adjusts the rate of resyncs and fetches. It is called with each tick.
 func (n *Node) adjustResyncs(now Instant) {
-	if n.resyncs.active.Load() == 0 {
+	fetching := n.fetches.active(now)
+	if n.resyncs.active.Load() == 0 && !fetching {
 		n.throttle.rest(now)
 		return
 	}
-	n.throttle.judge(now, n.resyncs.lone.Load() > 0)
+	n.throttle.judge(now, fetching || n.resyncs.lone.Load() > 0)
 }
 
 // yield waits until the next chunk may be sent.

@@ -15,6 +15,7 @@ import (
 	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
 	"github.com/twinsan/twinsan/lsfs/disks"
+	"github.com/twinsan/twinsan/tests/lab"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -22,25 +23,36 @@ import (
 // most of its data.
 type rotatingPair struct {
 	*bench
+	pairSizes
 	t     *testing.T
 	dir   string
-	flash [3]int64 // by node
-	disks []*devicetest.Paced
+	line  lab.Line
+	disks [3][5]*devicetest.Paced // by node; the flash is first
 }
 
-// rotatingBytes is the size of the volume, and littleFlash holds a small part of it.
+type pairSizes struct {
+	volume  int64
+	segment uint32
+	flash   [3]int64 // by node
+}
+
+// rotatingBytes is the size of a small volume, and littleFlash holds a small part of it.
 const rotatingBytes, littleFlash = 72 << 20, 24 << 20
 
-// onRotating runs a test in which node 1 has the volume. Node 2 will have so much flash.
-func onRotating(t *testing.T, flash int64, test func(t *testing.T, p *rotatingPair)) {
-	t.Parallel()
+// smallPair has that volume, and so much flash at node 2.
+func smallPair(flash int64) pairSizes {
+	return pairSizes{rotatingBytes, 1 << 20, [3]int64{1: littleFlash, 2: flash}}
+}
+
+// onRotating runs a test in which node 1 has the volume.
+func onRotating(t *testing.T, sizes pairSizes, test func(t *testing.T, p *rotatingPair)) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		p := &rotatingPair{bench: newBench(t), t: t, dir: dir, flash: [3]int64{1: littleFlash, 2: flash}}
-		p.inVirtualTime()
+		p := &rotatingPair{bench: newBench(t), pairSizes: sizes, t: t, dir: dir}
+		p.behind(&p.line)
 		p.wrapPool(1, func(pool Pool) Pool { return wrappedPool{pool, func(c Copy) Copy { return uncached{c} }} })
 		p.start(1)
-		p.create(rotatingBytes, 1)
+		p.create(uint64(p.volume), 1)
 		p.owner(1)
 		test(t, p)
 	})
@@ -48,9 +60,9 @@ func onRotating(t *testing.T, flash int64, test func(t *testing.T, p *rotatingPa
 
 func (p *rotatingPair) start(id NodeID, forget ...disks.ID) *testNode {
 	f := lsfs.FormatConfig{Sizes: []int64{p.flash[id]}, Classes: []disks.Class{disks.Flash},
-		SegmentBytes: 1 << 20, Devices: []string{filepath.Join(p.dir, fmt.Sprint(id))}}
+		SegmentBytes: p.segment, Devices: []string{filepath.Join(p.dir, fmt.Sprint(id))}}
 	for i := range 4 {
-		f.Sizes, f.Classes = append(f.Sizes, 2*rotatingBytes), append(f.Classes, disks.Capacity)
+		f.Sizes, f.Classes = append(f.Sizes, 2*p.volume), append(f.Classes, disks.Capacity)
 		f.Devices = append(f.Devices, fmt.Sprint(f.Devices[0], "-", i))
 	}
 	if _, err := os.Stat(f.Devices[0]); err != nil {
@@ -65,20 +77,17 @@ func (p *rotatingPair) start(id NodeID, forget ...disks.ID) *testNode {
 				return nil, err
 			}
 			paced := devicetest.Pace(d)
-			if id == 1 && path != f.Devices[0] {
-				p.disks = append(p.disks, paced)
-			}
+			p.disks[id][slices.Index(f.Devices, path)] = paced
 			return paced, nil
 		}})
 	n.SendMissed()
 	n.SendSparse()
-	n.store.SetDonor(n.Intact, n.Spots)
 	return n
 }
 
 // overwrite writes each block of the volume once, in random order.
 func (p *rotatingPair) overwrite(seed uint64) {
-	order := rand.New(rand.NewPCG(seed, 1)).Perm(rotatingBytes / blockSize)
+	order := rand.New(rand.NewPCG(seed, 1)).Perm(int(p.volume / blockSize))
 	var hosts sync.WaitGroup
 	for part := range slices.Chunk(order, len(order)/64) {
 		hosts.Go(func() {
@@ -91,16 +100,26 @@ func (p *rotatingPair) overwrite(seed uint64) {
 	time.Sleep(5 * time.Second)
 }
 
+// rotate lets the capacity disks of a node take their time.
+func (p *rotatingPair) rotate(id NodeID) {
+	for _, d := range p.disks[id][1:] {
+		d.Set(150<<20, 8*time.Millisecond)
+		d.SetSeek(8 * time.Millisecond)
+	}
+}
+
+func (p *rotatingPair) unlimit() {
+	for _, d := range slices.Concat(p.disks[1][:], p.disks[2][:]) {
+		d.Set(0, 0)
+		d.SetSeek(0)
+	}
+	p.line.Set(0, 0)
+}
+
 // measure lets the disks take their time until done returns true. So many bytes have to move meanwhile, at leastMiB
 // a second or more.
 func (p *rotatingPair) measure(what string, bytes int64, leastMiB float64, done func() bool) {
-	pace := func(rate int64, turn time.Duration) {
-		for _, d := range p.disks {
-			d.Set(rate, turn)
-			d.SetSeek(turn)
-		}
-	}
-	pace(150<<20, 8*time.Millisecond)
+	p.rotate(1)
 	began := time.Now()
 	for !done() && time.Since(began) < time.Minute {
 		time.Sleep(10 * time.Millisecond)
@@ -109,7 +128,7 @@ func (p *rotatingPair) measure(what string, bytes int64, leastMiB float64, done 
 	if p.t.Logf("%s: %.1f MiB/s", what, rate); rate < leastMiB {
 		p.t.Errorf("%s is slower than %.0f MiB/s", what, leastMiB)
 	}
-	pace(0, 0)
+	p.unlimit()
 	p.inSync(1, 2)
 	p.equal()
 }
@@ -126,7 +145,8 @@ func (p *rotatingPair) resync(what string, bytes int64) {
 
 // TestRotatingResync (Y14): data that was written at random gets its second copy without a seek for each block.
 func TestRotatingResync(t *testing.T) {
-	onRotating(t, 6*rotatingBytes, func(t *testing.T, p *rotatingPair) {
+	t.Parallel()
+	onRotating(t, smallPair(6*rotatingBytes), func(t *testing.T, p *rotatingPair) {
 		p.overwrite(1)
 		if err := p.nodes[1].Volume(1).TakeSnapshot(t.Context(), 100); err != nil {
 			t.Fatal(err)
@@ -137,26 +157,6 @@ func TestRotatingResync(t *testing.T) {
 		p.inSync(1)
 		p.overwrite(3)
 		p.resync("missed blocks", rotatingBytes)
-	})
-}
-
-// TestRotatingDonor: the same holds for the blocks of a lost disk.
-func TestRotatingDonor(t *testing.T) {
-	onRotating(t, littleFlash, func(t *testing.T, p *rotatingPair) {
-		n := p.start(2)
-		p.inSync(1, 2)
-		p.overwrite(1)
-		lost := n.store.Devices()[1]
-		p.stop(2, n)
-		if err := os.Remove(lost.Path); err != nil {
-			t.Fatal(err)
-		}
-		n = p.start(2, lost.ID)
-		time.Sleep(1990 * time.Millisecond) // the store waits for 2 s before it fetches
-		p.measure("a lost disk", lost.LiveBytes, 12, func() bool {
-			d := n.store.Devices()[1]
-			return d.ID != lost.ID || d.LiveBytes == 0
-		})
 	})
 }
 

@@ -145,11 +145,11 @@ func (t *throttle) working(at Instant) bool {
 	return t.read.working(at) || t.write.working(at)
 }
 
-// usualWrite returns how long writes take without a resync; 0: not known.
-func (t *throttle) usualWrite() time.Duration {
+// placesBesideHosts returns how many chunks may be under way while initiators work: see chunkWait.
+func (t *throttle) placesBesideHosts() int32 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return time.Duration(t.write.usual)
+	return int32(min(max(time.Duration(t.write.usual)/chunkWait, parallelChunks), sentChunks))
 }
 
 // felt returns true if initiators are at work, and take much longer than without a resync. It never does if the

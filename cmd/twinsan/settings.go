@@ -101,7 +101,7 @@ func (a clusterCommands) setResyncRate() *cobra.Command {
 		Args: arguments("MIB|auto"),
 		Long: `Limit the rate at which a node resyncs replicas, all of them together, in MiB a
 second: 10 and more, or auto for no limit. Resyncs take what hosts leave of disks and
-links, and at least 10 MiB a second.`,
+links, and at least 10 MiB a second. The limit includes the repair of a lost disk.`,
 		Example: "  twinsan cluster set resync-rate 200\n  twinsan cluster set resync-rate auto",
 		RunE: func(c *cobra.Command, args []string) error {
 			rate := uint64(0)

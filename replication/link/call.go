@@ -94,6 +94,16 @@ func (l *Link) Answer(h wire.Header, meta, data []byte) {
 // Reply answers the peer's call that came with header h.
 func (l *Link) Reply(h wire.Header, meta, data []byte) { l.reply(h, wire.StatusOK, meta, data) }
 
+// ReplyAfterBacklog is Reply for a long answer that other frames may pass. It waits while the link is full.
+func (l *Link) ReplyAfterBacklog(h wire.Header, meta, data []byte) {
+	h.Type, h.Flags = wire.Reply, wire.StatusOK
+	l.AfterBacklog(func() int {
+		l.Append(h, meta, data)
+		return len(meta) + len(data)
+	})
+	l.Send()
+}
+
 // ReplyError answers a call of the peer with the reason why it failed.
 func (l *Link) ReplyError(h wire.Header, err error) {
 	switch {
