@@ -255,6 +255,12 @@ type IndexStats struct {
 	Bytes     int64  // memory of the table
 }
 
+// Capacity is the number of entries with which the index is nearly full: further ones mostly replace others.
+func (x *Index) Capacity() int64 {
+	slots := int64(len(x.sets)) * Ways
+	return slots - slots/8
+}
+
 // Stats takes every lock in turn: for metrics, not for the data path.
 func (x *Index) Stats() IndexStats {
 	st := IndexStats{Slots: int64(len(x.sets)) * Ways, Bytes: int64(len(x.mem))}

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/format"
+	"github.com/twinsan/twinsan/lsfs/pages"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -23,12 +25,17 @@ type adopted struct {
 	blocks int // blocks that got an identity, less those that lost theirs to a newer block in the same slot
 	again  int // entries whose block is known, or whose place is taken
 	bytes  int64
+	paging time.Duration // how long it took, if pages had to be read
 }
 
 // adoptBlocks creates identities for blocks that are already in segments: for the unknown blocks of list, as many as
 // the pages in RAM have room for. The list is sorted by slot, the newest block of a slot first.
 func (s core) adoptBlocks(list []format.BlockEntry) (done adopted, err error) {
+	began, reads := time.Now(), s.pg.Reads()
 	err = s.inRole(func() error { return s.runAdopt(list, &done) })
+	if s.pg.Reads() > reads {
+		done.paging = time.Since(began)
+	}
 	return done, err
 }
 
@@ -71,8 +78,11 @@ func (s core) unknown(list []format.BlockEntry, done *adopted) (live []format.Bl
 	live = make([]format.BlockEntry, 0, len(list))
 	for i := range list {
 		e := &list[i]
-		if i > 0 && s.pg.Held() > s.pg.Frames()/4 {
-			break // BOUNDED
+		if i > 0 && s.pg.Held() > s.pg.Frames()/4 || i == s.pg.Frames()/16 {
+			break // BOUNDED: each block may also create three pages
+		}
+		if i%prefetchOps == 0 {
+			s.prefetchAdopted(list[i:min(i+prefetchOps, len(list))])
 		}
 		done.looked++
 		place := salvagePlace(e.BID)
@@ -97,6 +107,17 @@ func (s core) unknown(list []format.BlockEntry, done *adopted) (live []format.Bl
 	}
 	done.again = done.looked - len(live)
 	return live, replaced, nil
+}
+
+// prefetchAdopted is prefetch for the places and the identities of blocks.
+func (s core) prefetchAdopted(list []format.BlockEntry) {
+	s.prefetchScanned(func() {
+		v := s.volumes[SalvageVolume]
+		for i := range list {
+			s.needs.Path(v.mapTree, pages.WordShift, salvagePlace(list[i].BID))
+			s.scanIdentity(BID(list[i].BID))
+		}
+	})
 }
 
 // stageAdopted appends the records that remove replaced identities and create those of live, a record for each run of

@@ -112,14 +112,12 @@ func appendPage(list []uint32, page uint32) []uint32 {
 	return append(list, page)
 }
 
-// prefetchMoves is prefetch for the identities of blocks that move.
-func (s *state) prefetchMoves(moves []move) {
+// prefetchScanned reads and holds the pages that scan adds to s.needs, level by level. scan runs under the read lock.
+func (s *state) prefetchScanned(scan func()) {
 	for range prefetchRounds {
 		s.needs.Reset()
 		s.mu.RLock()
-		for i := range moves {
-			s.scanIdentity(moves[i].bid)
-		}
+		scan()
 		s.mu.RUnlock()
 		if len(s.needs.Missing) == 0 || s.pg.FaultAll(s.needs.Missing, true) != nil {
 			return

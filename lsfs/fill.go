@@ -52,13 +52,12 @@ func (s *Store) fillIndex() {
 	defer s.damages.suspects.end()
 	s.extendIndex()
 	s.preloadPages()
-	slots := s.index.Stats().Slots
-	inserted := int64(0)
+	inserted, findable := int64(0), s.index.Capacity()
 	s.mu.RLock()
 	end := uint64(s.nextBID)
 	s.mu.RUnlock()
 	var y yielding
-	for inserted < slots-slots/8 && end > 0 && !s.stopping() {
+	for inserted < findable && end > 0 && !s.stopping() {
 		began := time.Now()
 		high, err := s.identitiesBelow(end)
 		low := (max(high, 1) - 1) &^ (groupSlots - 1)

@@ -6,8 +6,9 @@ import (
 	"github.com/twinsan/twinsan/lsfs/disks"
 )
 
-// heads lets one helper of the crew at a time use a rotating disk. Two would make the disk seek after each MiB, which
-// takes longer than the MiB itself. Reads of hosts, checkpoints and the first mover do not wait for a head.
+// heads lets one helper of the crew, or one walker of a salvage, use a rotating disk at a time. Two would make the disk
+// seek after each MiB, which takes longer than the MiB itself. Reads of hosts, checkpoints and the first mover do not
+// wait for a head.
 type heads struct {
 	mu    sync.Mutex
 	locks map[*disks.Disk]*ioLock

@@ -46,7 +46,11 @@ func (s *Store) restFits(lost *disks.Disk) bool {
 // runMoves stores blocks at new places. Blocks that changed since they were read
 // are left out here and again when applied.
 func (s *Store) runMoves(moves []move) error {
-	s.prefetchMoves(moves)
+	s.prefetchScanned(func() {
+		for i := range moves {
+			s.scanIdentity(moves[i].bid)
+		}
+	})
 	var e format.Entry
 	live := moves[:0]
 	for _, m := range moves {

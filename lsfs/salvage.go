@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/lsfs/format"
@@ -20,7 +21,8 @@ import (
 //	survey     reads the head of each segment, and the newest root if that is readable: they tell segments that
 //	           may hold blocks from free ones
 //	walk       reads those segments, fullest first, and verifies and decodes each block. One block of each fingerprint
-//	           becomes an identity at its old place and with its old BID: so the cleaner finds it by the old records
+//	           becomes an identity at its old place and with its old BID: so the cleaner finds it by the old records.
+//	           The walk ends early if room or RAM run out
 //	super      the last checkpoint is the only one that writes superblocks
 //
 // A hidden volume, SalvageVolume, maps the kept blocks, each at a place that its slot gives (salvagePlace). So REFS,
@@ -35,9 +37,20 @@ var ErrWhole = errors.New("the pool opens by itself")
 
 // Salvage salvages a pool that no process serves. It refuses a pool that opens (ErrWhole), and a pool that a newer
 // program wrote. With dryRun it writes nothing and reads no blocks. progress may be nil. At the end Config.Persist
-// gets the new list of devices. Salvage takes the RAM of Open, and one segment for each processor, up to eight.
+// gets the new list of devices. Salvage takes the RAM of Open, and eight segments.
 func Salvage(ctx context.Context, c Config, dryRun bool, progress func(SalvageProgress)) (*SalvageReport, error) {
-	x := &salvager{}
+	return new(salvager).run(ctx, c, dryRun, progress)
+}
+
+// Salvageable returns the error with which Salvage would refuse a pool. Unlike a dry run it makes no survey, which
+// takes an hour on large rotating disks.
+func Salvageable(ctx context.Context, c Config) error {
+	_, err := (&salvager{noSurvey: true}).run(ctx, c, true, nil)
+	return err
+}
+
+func (x *salvager) run(ctx context.Context, c Config, dryRun bool,
+	progress func(SalvageProgress)) (*SalvageReport, error) {
 	if c.OpenDevice == nil {
 		c.OpenDevice = func(path string) (device.Device, error) {
 			return device.Open(path, device.Options{ReadOnly: dryRun})
@@ -53,6 +66,7 @@ func Salvage(ctx context.Context, c Config, dryRun bool, progress func(SalvagePr
 	if err != nil {
 		return nil, err
 	}
+	x.report.Findable = s.index.Capacity() * dedup.BlockSize
 	if dryRun {
 		s.free()
 		return &x.report, nil

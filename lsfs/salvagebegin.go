@@ -1,6 +1,7 @@
 package lsfs
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/binary"
 	"fmt"
@@ -15,9 +16,9 @@ import (
 // free nor given back until they are walked.
 func (x *salvager) begin(s *Store) error {
 	x.readRoot(s)
-	newest, err := x.survey(s)
-	if err != nil {
-		return err
+	var newest uint64
+	if !x.noSurvey {
+		newest = x.survey(s)
 	}
 	t := s.segs
 	t.Empty(slices.Concat(x.keep, x.walk))
@@ -81,7 +82,7 @@ func (x *salvager) readRoot(s *Store) {
 
 // survey reads the first header of each segment, and lists the segments that may hold blocks, the most valuable first.
 // newest is the highest sequence that it found.
-func (x *salvager) survey(s *Store) (newest uint64, err error) {
+func (x *salvager) survey(s *Store) (newest uint64) {
 	t := s.segs
 	newest = x.old.Durable
 	r := x.lastRoot
@@ -130,15 +131,10 @@ func (x *salvager) survey(s *Store) (newest uint64, err error) {
 		})
 	}
 	group.Wait()
+	onDisk := func(n uint32) uint32 { return n - t.DiskOf(n).First } // so the disks take turns, and all read at once
 	slices.SortFunc(x.walk, func(a, b uint32) int {
-		switch {
-		case worth[a] != worth[b] && worth[a] > worth[b]:
-			return -1
-		case worth[a] != worth[b]:
-			return 1
-		}
-		return int(int64(a) - int64(b))
+		return cmp.Or(cmp.Compare(worth[b], worth[a]), cmp.Compare(onDisk(a), onDisk(b)), cmp.Compare(a, b))
 	})
-	x.report.Segments = len(x.walk)
-	return newest, nil
+	x.report.Segments, x.report.Size = len(x.walk), int64(len(x.walk))*int64(t.Bytes)
+	return newest
 }

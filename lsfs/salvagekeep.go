@@ -2,9 +2,9 @@ package lsfs
 
 import (
 	"context"
-	"runtime"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/device"
@@ -20,6 +20,7 @@ type keeper struct {
 	news    news
 	salvage *salvager
 	reader  func() *walker
+	paging  time.Duration // sum of adopted.paging
 }
 
 // keepStore is what keeping salvaged blocks needs of the store.
@@ -31,8 +32,9 @@ type keepStore interface {
 }
 
 func newKeeper(s *Store, x *salvager) *keeper {
+	h := &heads{locks: map[*disks.Disk]*ioLock{}}
 	return &keeper{core: core{s}, segs: s.segs, news: s.news, salvage: x, reader: func() *walker {
-		return &walker{s: s, red: dedup.NewReducer(s.cfg.Key), buf: device.AlignedBuffer(int(s.segs.Bytes))}
+		return &walker{s: s, heads: h, red: dedup.NewReducer(s.cfg.Key), buf: device.AlignedBuffer(int(s.segs.Bytes))}
 	}}
 }
 
@@ -46,8 +48,11 @@ func (k *keeper) run(ctx context.Context, progress func(SalvageProgress)) error 
 	defer stop()
 	size := int64(k.segs.Bytes)
 	at := SalvageProgress{Total: int64(len(x.walk)) * size}
-	left := slices.Clone(x.walk)
-	for range x.walk {
+	left := x.walk
+	for ; len(left) > 0; left = left[1:] {
+		if x.report.LacksRAM = k.lacksRAM(); x.report.LacksRAM {
+			break
+		}
 		w, err := next()
 		if err != nil {
 			return err
@@ -69,7 +74,6 @@ func (k *keeper) run(ctx context.Context, progress func(SalvageProgress)) error 
 			x.report.LetGo++
 		}
 		at.Kept = x.report.Bytes
-		left[slices.Index(left, w.segment)] = format.NoSegment
 		if progress != nil {
 			progress(at)
 		}
@@ -77,17 +81,22 @@ func (k *keeper) run(ctx context.Context, progress func(SalvageProgress)) error 
 	stop()
 	k.segs.Change(func() {
 		for _, n := range slices.Concat(left, x.keep) {
-			if n != format.NoSegment {
-				k.segs.Seal(n, 0) // nothing in it is live: checkpoints make it free
-			}
+			k.segs.Seal(n, 0) // nothing in it is live: checkpoints make it free
 		}
 	})
-	for _, n := range left {
-		if n != format.NoSegment {
-			x.report.LetGo++
-		}
-	}
+	x.report.LetGo += len(left)
 	return nil
+}
+
+// Metadata that is not in RAM may slow a salvage down to about a quarter of a link of 1 Gbit/s. On rotating disks it
+// can take a second for each MiB that was written at random.
+const pagingGrace, pagingOfMiB = 30 * time.Second, 30 * time.Millisecond
+
+// lacksRAM says whether sending the remaining blocks is better than keeping them: no resync would find them in the
+// index, or their metadata does not stay in RAM and takes too long to read.
+func (k *keeper) lacksRAM() bool {
+	r := &k.salvage.report
+	return r.Findable <= r.Blocks*dedup.BlockSize || pagingGrace+time.Duration(r.Read>>20)*pagingOfMiB < k.paging
 }
 
 // walkAll walks the segments, several at a time. next returns them in the order of salvager.walk, whichever is done
@@ -95,12 +104,11 @@ func (k *keeper) run(ctx context.Context, progress func(SalvageProgress)) error 
 // segments come first. stop ends the work and waits for that; it may be called twice.
 func (k *keeper) walkAll(ctx context.Context) (next func() (walked, error), stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
-	workers := min(runtime.GOMAXPROCS(0), salvageWorkers)
 	type job struct {
 		segment uint32
 		found   chan walked
 	}
-	todo, order := make(chan job), make(chan job, workers)
+	todo, order := make(chan job), make(chan job, salvageWorkers)
 	var group sync.WaitGroup
 	group.Go(func() {
 		defer close(todo)
@@ -115,7 +123,7 @@ func (k *keeper) walkAll(ctx context.Context) (next func() (walked, error), stop
 			}
 		}
 	})
-	for range workers {
+	for range salvageWorkers {
 		group.Go(func() {
 			w := k.reader()
 			defer device.FreeAligned(w.buf)
@@ -156,12 +164,14 @@ func (k *keeper) keep(w *walked) (kept int, err error) {
 				return int(q.generation()) - int(p.generation()) // the newest of a slot first
 			}
 		})
+		batch := max(salvageBatch, int(k.segs.Bytes/dedup.BlockSize))
 		for list := w.blocks; len(list) > 0; {
-			done, err := k.core.adoptBlocks(list[:min(len(list), salvageBatch)])
+			done, err := k.core.adoptBlocks(list[:min(len(list), batch)])
 			if err != nil {
 				return kept, err
 			}
 			kept += done.blocks
+			k.paging += done.paging
 			x.report.Blocks += int64(done.blocks)
 			x.report.Bytes += done.bytes
 			x.report.Again += int64(done.again)

@@ -18,6 +18,7 @@ type salvager struct {
 	bySeq    []bool            // by segment: the log wrote it, and not another stream
 	ages     []uint64          // by segment: sequence of its first commit
 	lastRoot *format.Root
+	noSurvey bool // walk stays empty
 }
 
 // SalvageReport is what a salvage found and kept.
@@ -26,7 +27,10 @@ type SalvageReport struct {
 	Devices  []string   // devices that were there, by path
 	Hint     bool       // the newest root was readable: only segments in use were looked at
 	Segments int        // segments that may hold blocks
-	LetGo    int        // of them, given up because they were unreadable, or for lack of room
+	Size     int64      // bytes of these
+	Findable int64      // bytes of blocks, before compression, for which the fingerprint index has room
+	LetGo    int        // segments given up because they were unreadable, or for lack of room or RAM
+	LacksRAM bool       // the walk ended early for that reason
 	Read     int64      // bytes
 	Blocks   int64      // kept
 	Bytes    int64      // stored bytes of the kept blocks
@@ -44,13 +48,14 @@ const (
 	// superblockJump raises the sequence of the superblocks. No lost device can be so many checkpoints ahead of the
 	// others.
 	superblockJump = 1 << 20
-	// salvageBatch is the number of blocks that one commit enters.
+	// salvageBatch is the number of blocks that one commit enters, or else a segment's worth, if that is more. Each
+	// commit may make a rotating disk seek twice.
 	salvageBatch = 512
 	// salvageFill is the percentage of the usable size that salvaged blocks may take.
 	salvageFill = 80
 	// salvageHold is the percentage of the usable size that the pool may use before the salvaged blocks are deleted.
 	salvageHold = 94
-	// salvageWorkers bounds the segments that are read at the same time, 16 MiB of RAM each.
+	// salvageWorkers is the number of segments that are read at the same time, 16 MiB of RAM each.
 	salvageWorkers = 8
 )
 

@@ -2,12 +2,14 @@ package lsfs
 
 import (
 	"github.com/twinsan/twinsan/dedup"
+	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/lsfs/format"
 )
 
 // walker reads segments and verifies the blocks in them. It is for one goroutine.
 type walker struct {
 	s      *Store
+	heads  *heads
 	red    *dedup.Reducer
 	buf    []byte // aligned: a segment
 	plain  [dedup.BlockSize]byte
@@ -18,10 +20,20 @@ type walker struct {
 
 // segment reads a segment and lists its blocks.
 func (w *walker) segment(n uint32) walked {
-	if damage, ok := readAround(w.s.segs, format.MakeAddr(n, 0), w.buf); !ok {
+	if damage, ok := w.read(n); !ok {
 		return walked{segment: n, err: damage} // the cleaner could not read it either
 	}
 	return w.parse(n)
+}
+
+// read is readAround for a segment. A capacity disk serves one walker at a time.
+func (w *walker) read(n uint32) (damage *CorruptError, ok bool) {
+	if d := w.s.segs.DiskOf(n); d.Class == disks.Capacity {
+		head := w.heads.of(d)
+		head.Lock()
+		defer head.Unlock()
+	}
+	return readAround(w.s.segs, format.MakeAddr(n, 0), w.buf)
 }
 
 // parse lists the intact blocks of the segment in the buffer. It goes through the commits exactly as the mover does,

@@ -24,14 +24,24 @@ func (r *rig) stripeOften() *rig {
 	return r
 }
 
-// paceAll gives each disk a rate in bytes a second, and a time for its flushes.
-func (r *rig) paceAll(rate int64, flush time.Duration) {
+// wrapAll puts a model before each disk that the rig opens.
+func (r *rig) wrapAll(model func(device.Device) device.Device) {
 	r.cfg.OpenDevice = func(path string) (device.Device, error) {
 		d, err := r.open(path)
+		if err != nil {
+			return nil, err
+		}
+		return model(d), nil
+	}
+}
+
+// paceAll gives each disk a rate in bytes a second, and a time for its flushes.
+func (r *rig) paceAll(rate int64, flush time.Duration) {
+	r.wrapAll(func(d device.Device) device.Device {
 		paced := devicetest.Pace(d)
 		paced.Set(rate, flush)
-		return paced, err
-	}
+		return paced
+	})
 }
 
 // stripeDisks lists the disks with open stripes, sorted.

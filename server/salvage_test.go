@@ -40,7 +40,7 @@ func TestSalvageStore(t *testing.T) {
 		n = l.open(c)
 		stop()
 	}
-	if _, err := setup.SalvageStore(ctx, c, false, nil); !errors.Is(err, ErrRefused) {
+	if _, err := setup.SalvageStore(ctx, c, false, nil); !errors.Is(err, ErrRefused) || setup.NeedsSalvage(ctx, c) {
 		t.Fatalf("of a whole pool: %v", err)
 	}
 	before, err := pool.Read(c.DataDir)
@@ -57,7 +57,8 @@ func TestSalvageStore(t *testing.T) {
 		t.Fatalf("without its metadata: %v", err)
 	}
 	s, err := setup.SalvageStore(ctx, c, true, nil)
-	if err != nil || len(s.Missing) != 1 || s.Missing[0] != d.UUID || len(s.Devices) != 1 {
+	if err != nil || len(s.Missing) != 1 || s.Missing[0] != d.UUID || len(s.Devices) != 1 || s.Findable == 0 ||
+		!setup.NeedsSalvage(ctx, c) {
 		t.Fatalf("%+v %v", s, err)
 	}
 	// It was interrupted: the node waits for it.

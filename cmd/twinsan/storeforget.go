@@ -50,7 +50,7 @@ held metadata, the command says so, and the node needs a new pool: twinsan store
 			if err := setup.ForgetDevice(file, args[0], false); err != nil {
 				return err
 			}
-			if _, err := setup.SalvageStore(c.Context(), file, true, nil); err == nil {
+			if setup.NeedsSalvage(c.Context(), file) {
 				fmt.Fprintln(a.err, "That device held metadata: the pool does not open without it. A salvage keeps "+
 					"the blocks on the other devices.")
 				a.next("twinsan store salvage")

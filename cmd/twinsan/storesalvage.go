@@ -21,6 +21,9 @@ type salvagedPage struct {
 	Bytes    uint64   `json:"bytes"`
 	Damaged  uint64   `json:"damaged"`
 	Rate     uint64   `json:"bytes_per_second"`
+	Size     uint64   `json:"segment_bytes"`
+	Findable uint64   `json:"findable_bytes"`
+	LacksRAM bool     `json:"lacks_ram"`
 }
 
 func (s *salvagedPage) text(p *printer) {
@@ -32,10 +35,18 @@ func (s *salvagedPage) text(p *printer) {
 	}
 	if s.DryRun {
 		p.line("%d segments may hold blocks and would be read", s.Segments)
+		if s.Findable < s.Size {
+			p.line("they hold up to %s, but the fingerprint index has room for %s: the other node would send the rest",
+				p.size(s.Size), p.size(s.Findable))
+			p.line("to keep more, raise store.metadata-ram first; to read nothing: twinsan store rebuild")
+		}
 		return
 	}
 	p.line("%s in %d blocks kept, read at %s/s; %d damaged, %d of %d segments let go", p.size(s.Bytes), s.Blocks,
 		p.size(s.Rate), s.Damaged, s.LetGo, s.Segments)
+	if s.LacksRAM {
+		p.line("the RAM for metadata was not enough to keep more")
+	}
 	p.line("the pool of this node has no volumes: the other node fills them when this one runs, and sends what is " +
 		"missing")
 }
@@ -49,7 +60,8 @@ func (a storeCommands) salvage() *cobra.Command {
 the blocks on its other disks. No volume survives on this node: look at "twinsan status"
 on another node first; every volume must be served there. When this node runs again, the
 other nodes refill its copies while hosts continue; only blocks of the lost disk have to
-travel. The command reads all remaining disks once; if it is interrupted, run it again.
+travel. The command reads the remaining disks once, as far as the RAM for metadata lasts;
+if it is interrupted, run it again.
 Kept blocks that no copy needs are freed later, or at once with --end. To add a disk for
 the lost one later: twinsan device add.`,
 		Example: "  systemctl stop twinsan\n  twinsan store salvage --dry-run\n  twinsan store salvage\n  systemctl " +
@@ -98,7 +110,7 @@ the lost one later: twinsan device add.`,
 				a.nextServe()
 			}
 			return a.print(&salvagedPage{v1Header, k.dryRun, words(s.Missing), words(s.Devices), s.Segments, s.LetGo,
-				s.Blocks, s.Bytes, s.Damaged, uint64(s.Rate)})
+				s.Blocks, s.Bytes, s.Damaged, uint64(s.Rate), s.Size, s.Findable, s.LacksRAM})
 		},
 	}
 	c.Flags().BoolVar(&end, "end", false, "give up kept blocks that no volume uses")

@@ -21,7 +21,10 @@ type Salvage struct {
 	Missing  []string // uuids of the devices that are lost
 	Devices  []string // the remaining devices, by path
 	Segments int      // that may hold blocks
-	LetGo    int      // of Segments: given up for want of room, or unreadable
+	Size     uint64   // bytes of these
+	Findable uint64   // bytes of blocks, before compression, for which the fingerprint index has room
+	LacksRAM bool     // the salvage has ended early for that reason
+	LetGo    int      // of Segments: given up for want of room or RAM, or unreadable
 	Blocks   uint64   // kept
 	Bytes    uint64   // kept, as stored
 	Damaged  uint64
@@ -35,22 +38,13 @@ type Salvage struct {
 // be nil.
 func SalvageStore(ctx context.Context, c *config.Config, dryRun bool,
 	progress func(done, total, kept int64)) (*Salvage, error) {
-	record, err := pool.Read(c.DataDir)
+	record, options, err := salvageOptions(c, dryRun)
 	if err != nil {
 		return nil, err
 	}
 	interrupted := record.Salvaging
 	record.Salvaging = false
-	options, err := record.Options(c)
-	if err != nil {
-		return nil, err
-	}
-	if err := mustBeStopped(&options, dryRun); err != nil {
-		return nil, err
-	}
-	options.Forget = nil // a missing device is given up in any case
-	report, err := lsfs.Salvage(ctx, options, true, nil)
-	switch {
+	switch err := lsfs.Salvageable(ctx, options); {
 	case errors.Is(err, lsfs.ErrWhole) && interrupted:
 		// The interrupted salvage had finished, except for the record.
 		if dryRun {
@@ -73,20 +67,23 @@ func SalvageStore(ctx context.Context, c *config.Config, dryRun bool,
 		if options, err = record.Options(c); err != nil {
 			return nil, err
 		}
-		report, err = lsfs.Salvage(ctx, options, false, func(p lsfs.SalvageProgress) {
-			if progress != nil {
-				progress(p.Done, p.Total, p.Kept)
-			}
-		})
-		if err != nil {
-			return nil, err
+	}
+	report, err := lsfs.Salvage(ctx, options, dryRun, func(p lsfs.SalvageProgress) {
+		if progress != nil {
+			progress(p.Done, p.Total, p.Kept)
 		}
+	})
+	if err != nil {
+		return nil, err
+	}
+	if !dryRun {
 		// The catalogue names places in the old pool.
 		if err := os.RemoveAll(filepath.Join(c.DataDir, pool.CatalogueDir)); err != nil {
 			return nil, err
 		}
 	}
 	s := &Salvage{Devices: report.Devices, Segments: report.Segments, LetGo: report.LetGo,
+		Size: uint64(report.Size), Findable: uint64(report.Findable), LacksRAM: report.LacksRAM,
 		Blocks: uint64(report.Blocks), Bytes: uint64(max(report.Bytes, 0)), Damaged: uint64(report.Damaged)}
 	for _, id := range report.Missing {
 		s.Missing = append(s.Missing, uuid.UUID(id).String())
@@ -95,6 +92,26 @@ func SalvageStore(ctx context.Context, c *config.Config, dryRun bool,
 		s.Rate = float64(report.Read) / took
 	}
 	return s, nil
+}
+
+// NeedsSalvage says whether the pool of this stopped node does not open, and can be salvaged.
+func NeedsSalvage(ctx context.Context, c *config.Config) bool {
+	_, options, err := salvageOptions(c, true)
+	return err == nil && lsfs.Salvageable(ctx, options) == nil
+}
+
+// salvageOptions returns the record of a stopped node's pool, and the options for a look at the remaining devices.
+func salvageOptions(c *config.Config, dryRun bool) (record *pool.Record, options lsfs.Config, err error) {
+	if record, err = pool.Read(c.DataDir); err != nil {
+		return nil, options, err
+	}
+	idle := *record
+	idle.Salvaging = false
+	if options, err = idle.Options(c); err == nil {
+		err = mustBeStopped(&options, dryRun)
+	}
+	options.Forget = nil // a missing device is given up in any case
+	return record, options, err
 }
 
 // EndSalvage gives up the salvaged blocks that no volume uses. The node must not be running.
