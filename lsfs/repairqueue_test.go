@@ -48,6 +48,22 @@ func TestRepairsOverlap(t *testing.T) {
 	})
 }
 
+// TestRefetchVerifies (CHECKED): intact blocks with another content repair nothing.
+func TestRefetchVerifies(t *testing.T) {
+	oneClient(t)
+	synctest.Test(t, func(t *testing.T) {
+		l := newLossRig(t)
+		defer mustClose(t, l.Store)
+		l.setBlockDonor(byPlaceOnly(func(id vol.ID, block uint64) []byte { return lossContent(id, block+1) }))
+		if time.Sleep(refetchSoon + time.Second); l.Stats().Repairs != 0 {
+			t.Fatalf("%d wrong blocks were stored", l.Stats().Repairs)
+		}
+		l.setBlockDonor(byPlaceOnly(lossContent))
+		time.Sleep(refetchLate)
+		l.mustBeWhole(t)
+	})
+}
+
 // TestCloseAwaitsParcels: a fetch uses the cache, so none may outlast the store.
 func TestCloseAwaitsParcels(t *testing.T) {
 	oneClient(t)

@@ -30,7 +30,7 @@ type SalvageReport struct {
 	Size     int64      // bytes of these
 	Findable int64      // bytes of blocks, before compression, for which the fingerprint index has room
 	LetGo    int        // segments given up because they were unreadable, or for lack of room or RAM
-	LacksRAM bool       // the walk ended early for that reason
+	LacksRAM bool       // the walk ended early for lack of RAM
 	Read     int64      // bytes
 	Blocks   int64      // kept
 	Bytes    int64      // stored bytes of the kept blocks

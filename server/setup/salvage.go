@@ -23,7 +23,7 @@ type Salvage struct {
 	Segments int      // that may hold blocks
 	Size     uint64   // bytes of these
 	Findable uint64   // bytes of blocks, before compression, for which the fingerprint index has room
-	LacksRAM bool     // the salvage has ended early for that reason
+	LacksRAM bool     // the salvage has ended early for lack of RAM
 	LetGo    int      // of Segments: given up for want of room or RAM, or unreadable
 	Blocks   uint64   // kept
 	Bytes    uint64   // kept, as stored
