@@ -193,6 +193,7 @@ func TestLostPatches(t *testing.T) {
 	if _, err := Open(t.Context(), crashed.cfg); !unreadable(err) {
 		t.Fatalf("the start: %v", err)
 	}
+	crashed.cfg.IndexBytes = 1 << 20 // room for all blocks
 	if report, err := Salvage(t.Context(), crashed.cfg, false, nil); err != nil || report.Blocks < patchedBlocks {
 		t.Errorf("the salvage: %+v, %v", report, err)
 	}
