@@ -29,10 +29,8 @@ func (s *state) prefetch(ops []*Op, bids *allotter) (n int) {
 }
 
 func (s *state) prefetchSome(ops []*Op, bids *allotter) {
-	for range prefetchRounds {
-		s.needs.Reset()
+	s.prefetchScanned(func() {
 		s.ways.reset()
-		s.mu.RLock()
 		for _, op := range ops {
 			if s.pg.Held() > s.pg.Frames()*3/8 {
 				break // long writes, or leaves whose identities are scattered (BOUNDED)
@@ -58,11 +56,7 @@ func (s *state) prefetchSome(ops []*Op, bids *allotter) {
 			}
 		}
 		s.ways.walk(&s.needs, s.identities)
-		s.mu.RUnlock()
-		if len(s.needs.Missing) == 0 || s.pg.FaultAll(s.needs.Missing, true) != nil {
-			return // staging meets the error again
-		}
-	}
+	})
 }
 
 // fetchMissing is prefetch for goroutines without the committing role, and holds nothing. It reads pages level by
@@ -120,7 +114,7 @@ func (s *state) prefetchScanned(scan func()) {
 		scan()
 		s.mu.RUnlock()
 		if len(s.needs.Missing) == 0 || s.pg.FaultAll(s.needs.Missing, true) != nil {
-			return
+			return // staging meets the error again
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/twinsan/twinsan/dedup"
+	"github.com/twinsan/twinsan/lsfs/tour"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -35,7 +36,6 @@ func (d *farDonor) count(n int) (flying, flyingMax int) {
 // TestRepairsOverlap: many parcels are under way, but not all. The walk meets the last of their blocks again in the
 // snapshot, and each is stored once.
 func TestRepairsOverlap(t *testing.T) {
-	oneClient(t)
 	synctest.Test(t, func(t *testing.T) {
 		l, d := newLossRig(t), &farDonor{}
 		defer mustClose(t, l.Store)
@@ -48,9 +48,28 @@ func TestRepairsOverlap(t *testing.T) {
 	})
 }
 
+// TestRefetchInSets: a device has more blocks than one set holds. A single attempt still repairs them all.
+func TestRefetchInSets(t *testing.T) {
+	oneClient(t)
+	synctest.Test(t, func(t *testing.T) {
+		l, walks := newLossRig(t), 0
+		defer mustClose(t, l.Store)
+		l.rooms().refetcher.setBytes = 1
+		l.SetDonor(oneByOne(byPlaceOnly(lossContent)), func(_ context.Context, id vol.ID, _ []vol.BlockNo) []tour.Spot {
+			if id == 1 {
+				walks++
+			}
+			return nil
+		})
+		if time.Sleep(refetchSoon + time.Second); walks < 2 || l.Stats().Repairs != int64(l.held) {
+			t.Errorf("%d of %d blocks are repaired, in %d sets", l.Stats().Repairs, l.held, walks)
+		}
+		l.mustBeWhole(t)
+	})
+}
+
 // TestRefetchVerifies (CHECKED): intact blocks with another content repair nothing.
 func TestRefetchVerifies(t *testing.T) {
-	oneClient(t)
 	synctest.Test(t, func(t *testing.T) {
 		l := newLossRig(t)
 		defer mustClose(t, l.Store)
@@ -66,7 +85,6 @@ func TestRefetchVerifies(t *testing.T) {
 
 // TestCloseAwaitsParcels: a fetch uses the cache, so none may outlast the store.
 func TestCloseAwaitsParcels(t *testing.T) {
-	oneClient(t)
 	synctest.Test(t, func(t *testing.T) {
 		l, d := newLossRig(t), &farDonor{}
 		l.SetDonor(d.ask, noSpots)

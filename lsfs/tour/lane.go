@@ -40,11 +40,9 @@ func sortBySpot(blocks []vol.BlockNo, locate Locator) {
 		spot  Spot
 		block vol.BlockNo
 	}
-	list := make([]located, 0, len(blocks))
-	for part := range slices.Chunk(blocks, LocateMax) {
-		for i, spot := range locate(part) {
-			list = append(list, located{spot, part[i]})
-		}
+	list := make([]located, len(blocks))
+	for i, spot := range locate.all(blocks) {
+		list[i] = located{spot, blocks[i]}
 	}
 	slices.SortFunc(list, func(a, b located) int { return cmp.Compare(a.spot, b.spot) })
 	for i := range list {

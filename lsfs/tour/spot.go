@@ -27,6 +27,15 @@ type Locator func(blocks []vol.BlockNo) []Spot
 // LocateMax bounds the blocks in one call of a Locator.
 const LocateMax = 256
 
+// all returns the spots of any number of blocks.
+func (locate Locator) all(blocks []vol.BlockNo) []Spot {
+	spots := make([]Spot, 0, len(blocks))
+	for part := range slices.Chunk(blocks, LocateMax) {
+		spots = append(spots, locate(part)...)
+	}
+	return spots
+}
+
 const (
 	// seekPages pass under the head of a disk in the time of a seek.
 	seekPages = 256

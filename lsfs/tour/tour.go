@@ -47,14 +47,10 @@ func (t *Tour) Add(blocks []vol.BlockNo, spots []Spot) {
 }
 
 // AddFragmented adds about StretchBlocks ascending blocks, unless they are stored in long runs. It adds more than
-// AddScattered, and is for a caller that needs a part of a volume, which may all be on one disk. Long runs are read as
-// fast without a tour, and a tour would cut them.
+// AddScattered, and is for a caller that needs a part of a volume, which may all be on one disk. Long runs gain little
+// from a tour, and it would cut them.
 func (t *Tour) AddFragmented(blocks []vol.BlockNo) {
-	spots := make([]Spot, 0, len(blocks))
-	for part := range slices.Chunk(blocks, LocateMax) {
-		spots = append(spots, t.Locate(part)...)
-	}
-	if fragmented(spots) {
+	if spots := t.Locate.all(blocks); fragmented(spots) {
 		t.Add(blocks, spots)
 	}
 }
