@@ -22,7 +22,6 @@ type resync struct {
 	v    *Volume
 	peer NodeID
 
-	gate      chan struct{} // see takeOff
 	sending   chan struct{} // one slot for each chunk being sent
 	lost      lostBlocks
 	term      uint64      // of the volume
@@ -55,9 +54,10 @@ const chunkWait = 5 * time.Millisecond
 const gentleChunks = 1
 
 func newResync(v *Volume, peer NodeID, l *link.Link, epoch vol.Epoch) *resync {
-	return &resync{resyncState: resyncState{link: l, epoch: epoch}, v: v, peer: peer, chunkWork: chunkBytes,
-		tours: tourLength{most: longTour},
-		gate:  make(chan struct{}, 1), sending: make(chan struct{}, sentChunks)}
+	s := &resync{resyncState: resyncState{link: l, epoch: epoch}, v: v, peer: peer, chunkWork: chunkBytes,
+		tours: tourLength{most: longTour}, sending: make(chan struct{}, sentChunks)}
+	s.gate = newChunkGate(v.node, s.places)
+	return s
 }
 
 // tooLong is breakOff for a replica that takes too long to store a chunk.
@@ -171,27 +171,6 @@ func (s *resync) stored() error {
 			return s.ctx.Err()
 		}
 	}
-}
-
-// takeOff waits until one more chunk or parcel may be under way. It asks the throttle last: otherwise all chunks that
-// wait for a place would be sent at once, however low the rate is.
-func (s *resync) takeOff() error {
-	select {
-	case s.gate <- struct{}{}: // one goroutine looks at the clock for all that wait
-		defer func() { <-s.gate }()
-	case <-s.ctx.Done():
-		return s.ctx.Err()
-	}
-	for s.flying.Load() >= s.places(s.v.node.now()) {
-		if !pause(s.ctx, 2*time.Millisecond) {
-			return s.ctx.Err()
-		}
-	}
-	if err := s.v.node.yield(s.ctx); err != nil {
-		return err
-	}
-	s.flying.Add(1)
-	return nil
 }
 
 // places returns how many chunks or parcels may be under way.

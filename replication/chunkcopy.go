@@ -24,7 +24,7 @@ import (
 //	[unlock]
 //
 // So initiators wait for one round trip and one commit of the replica, but not for reading. Buffers are
-// reused, except after a failed call: the link may still write from them. BOUNDED by takeOff.
+// reused, except after a failed call: the link may still write from them. BOUNDED by the gate.
 type chunkRoom struct {
 	fps    [wire.ChunkBlocks]dedup.Fingerprint // when it was surveyed
 	again  [wire.ChunkBlocks]dedup.Fingerprint // with the range locked
@@ -90,10 +90,10 @@ func (s *resync) copySnapshotChunk(x SnapshotCopy, chunk uint32, live bool) erro
 // writes, so the range of one of its chunks is locked while that is sent (Y4).
 func (s *resync) carry(j *chunkJob, live bool) error {
 	if live {
-		if err := s.takeOff(); err != nil {
+		if err := s.gate.enter(s.ctx, 0); err != nil {
 			return err
 		}
-		defer s.flying.Add(-1)
+		defer s.gate.leave()
 	}
 	locked := live && j.snapshot == 0
 	j.room = chunkRooms.Get().(*chunkRoom)

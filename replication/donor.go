@@ -29,7 +29,11 @@ func (n *Node) takeFetch(l *link.Link, h wire.Header, meta, data []byte) (err er
 
 // serveFetch sends blocks for another node's repair, when it is their turn.
 func (n *Node) serveFetch(l *link.Link, h wire.Header, fp dedup.Fingerprint, index []uint32) {
-	_, err := n.fetches.serving.pass(n.ctx, len(index), func() ([]dedup.Block, error) {
+	var gate *fetchGate
+	if urgentBlocks < len(index) {
+		gate = &n.fetches.serving
+	}
+	_, err := gate.pass(n.ctx, len(index), func() ([]dedup.Block, error) {
 		return n.answerFetch(l, h, fp, index)
 	})
 	if err != nil {

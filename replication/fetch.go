@@ -22,15 +22,23 @@ import (
 func (n *Node) Intact(ctx context.Context, list []lsfs.Wanted) {
 	nodes, f := n.donors(), &n.fetches
 	missing := fetchByPlace(ctx, nodes, list, &f.asking)
-	if len(missing) == 0 {
+	if len(missing) == 0 || len(nodes) == 0 {
 		return
 	}
 	select {
 	case f.singles <- struct{}{}:
-		fetchEach(nodes, missing, ctx.Done())
-		<-f.singles
+		defer func() { <-f.singles }()
 	case <-ctx.Done():
+		return
 	}
+	// The only error is that of ctx.
+	_, _ = f.asking.pass(ctx, len(missing), func() (got []dedup.Block, _ error) {
+		fetchEach(nodes, missing, ctx.Done())
+		for _, w := range missing {
+			got = append(got, w.Block)
+		}
+		return got, nil
+	})
 }
 
 // fetchUrgently is Intact for blocks that a read waits for. It passes no throttle.
@@ -66,7 +74,7 @@ const fetchCalls = 4
 
 // fetchTogether asks a node for the blocks at the first places of a list, with one call for many blocks
 // of a volume or snapshot: the node reads neighbours in one I/O. It takes the blocks that have the right
-// fingerprints. The order of list changes. Without a gate, the calls are so short that they need none.
+// fingerprints. The order of list changes. Without a gate, the calls are urgent.
 func fetchTogether(ctx context.Context, l *link.Link, list []*lsfs.Wanted, gate *fetchGate) {
 	callBlocks := lsfs.DonorBlocks
 	if gate == nil {

@@ -3,6 +3,7 @@ package replication
 import (
 	"bytes"
 	"context"
+	"slices"
 	"sync/atomic"
 	"testing"
 
@@ -114,4 +115,38 @@ func TestIntactMany(t *testing.T) {
 	if n := singles.Load(); n != 3 {
 		t.Errorf("%d blocks were asked for by themselves", n)
 	}
+}
+
+// TestIntactOfThree: every node is asked for the blocks at their places, before any is asked for single ones.
+func TestIntactOfThree(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	var singles atomic.Int32
+	b.wrap = func(_ NodeID, p Pool) Pool { return countedLookups{p, &singles} }
+	b.members = []NodeID{1, 2, 3}
+	b.start(1)
+	owner, c := b.start(2), b.start(3)
+	b.create(chunkBytes, 2)
+	b.addReplica(3, ReplicaID{3})
+	b.inSync(1, 2, 3)
+	b.removeReplica(1)
+	b.inSync(2, 3)
+	content := pattern(1, chunkBytes)
+	owner.write(t, 0, content)
+	eventually(t, "both links", func() bool { return len(c.donors()) == 2 })
+	list := b.wantedOf(content)
+	c.Intact(t.Context(), list)
+	if i := slices.IndexFunc(list, func(w lsfs.Wanted) bool { return w.Err != nil }); i >= 0 || singles.Load() > 0 {
+		t.Errorf("first missing block: %d; %d were asked for by themselves", i, singles.Load())
+	}
+}
+
+// wantedOf lists the blocks of the content at the start of volume 1.
+func (b *bench) wantedOf(content []byte) (list []lsfs.Wanted) {
+	red := dedup.NewReducer(b.key)
+	for block := range slices.Chunk(content, blockSize) {
+		list = append(list, lsfs.Wanted{Fingerprint: red.Fingerprint(block),
+			Places: []lsfs.Place{{Volume: 1, Start: vol.BlockNo(len(list)), Blocks: 1}}})
+	}
+	return list
 }

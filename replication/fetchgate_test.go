@@ -51,12 +51,9 @@ func onFetchPair(t *testing.T, test func(t *testing.T, p *fetchPair)) {
 			n, _ := p.onPaced(id, dir, 768<<20)
 			return n
 		}, chunkBytes)
-		content, red := pattern(1, chunkBytes), dedup.NewReducer(p.key)
+		content := pattern(1, chunkBytes)
 		a.write(t, 0, content)
-		for no := range vol.BlockNo(lsfs.DonorBlocks) {
-			p.wanted = append(p.wanted, lsfs.Wanted{Fingerprint: red.Fingerprint(content[no*blockSize:][:blockSize]),
-				Places: []lsfs.Place{{Volume: 1, Start: no, Blocks: 1}}})
-		}
+		p.wanted = p.wantedOf(content)
 		time.Sleep(time.Duration(2 * foreQuiet))
 		test(t, p)
 	})
@@ -79,6 +76,14 @@ func (p *fetchPair) fetch(donor lsfs.Donor, parcels int) time.Duration {
 	}
 	calls.Wait()
 	return time.Since(began)
+}
+
+// misplace gives each block a first place that is gone.
+func (p *fetchPair) misplace() {
+	for i := range p.wanted {
+		w := &p.wanted[i]
+		w.Places = slices.Insert(w.Places, 0, lsfs.Place{Volume: 9, Start: vol.BlockNo(i), Blocks: 1})
+	}
 }
 
 // hostsRead tells a node from now on that reads of its hosts take so long, instead of a millisecond.
@@ -112,6 +117,22 @@ func TestFetchKeepsRate(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestShortFetchesKeepRate: the limit also holds for short lists, and for blocks that are asked for one by one.
+func TestShortFetchesKeepRate(t *testing.T) {
+	t.Parallel()
+	onFetchPair(t, func(t *testing.T, p *fetchPair) {
+		c := p.nodes[2]
+		c.SetResyncRate(1 << 20)
+		p.wanted = p.wanted[:urgentBlocks]
+		for _, how := range []string{"together", "one by one"} {
+			if took := p.fetch(c.Intact, 12); took < 2500*time.Millisecond || took > 4*time.Second {
+				t.Errorf("3 MiB take %v %s, with 1 MiB/s", took, how)
+			}
+			p.misplace()
+		}
+	})
 }
 
 // TestFetchGivesWay: few parcels are under way while hosts work. The rate falls only above the bearable latency.
@@ -157,10 +178,7 @@ func TestFetchBothWays(t *testing.T) {
 func TestFetchFewSingles(t *testing.T) {
 	t.Parallel()
 	onFetchPair(t, func(t *testing.T, p *fetchPair) {
-		for i := range p.wanted {
-			w := &p.wanted[i]
-			w.Places = slices.Insert(w.Places, 0, lsfs.Place{Volume: 9, Start: vol.BlockNo(i), Blocks: 1})
-		}
+		p.misplace()
 		if p.fetch(p.nodes[2].Intact, 4); p.readingMax.Load() > fetchMost {
 			t.Errorf("%d reads at once", p.readingMax.Load())
 		}

@@ -6,8 +6,12 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/twinsan/twinsan/lsfs/tour"
+	"github.com/twinsan/twinsan/vol"
 )
 
 // lossCase is a pair whose node 2 loses a capacity disk.
@@ -67,8 +71,12 @@ func (c lossCase) run(t *testing.T, p *rotatingPair) {
 	}
 	began := time.Now()
 	c.load(p, "alone", func() bool { return time.Since(began) > time.Second })
-	n.store.SetDonor(n.Intact, n.Spots)
-	c.load(p, "until the first block", func() bool { return n.store.Stats().Repairs > 0 })
+	var asked atomic.Bool // an attempt asks for a spot before it walks the maps
+	n.store.SetDonor(n.Intact, func(ctx context.Context, id vol.ID, blocks []vol.BlockNo) []tour.Spot {
+		asked.Store(true)
+		return n.Spots(ctx, id, blocks)
+	})
+	c.load(p, "until the repair begins", asked.Load)
 	done := func() bool {
 		d := n.store.Devices()[1]
 		return d.ID != lost.ID || d.LiveBytes == 0

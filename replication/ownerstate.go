@@ -80,10 +80,10 @@ type resyncState struct {
 
 	progress
 	compared atomic.Int64 // chunks
-	flying   atomic.Int32 // chunks under way
-	started  time.Time    // when the resync began to run
-	broke    bool         // the replica did not take the live stream
-	stray    bool         // the replica may have stored a write that the owner refused
+	gate     *chunkGate
+	started  time.Time // when the resync began to run
+	broke    bool      // the replica did not take the live stream
+	stray    bool      // the replica may have stored a write that the owner refused
 }
 
 // breakOff ends an attempt whose replica does not take the live stream. Called with mu.

@@ -210,26 +210,26 @@ func TestTickAdjustsResyncs(t *testing.T) {
 }
 
 // A chunk asks the throttle when it has a place: the chunks before them may use the allowance up.
-func TestTakeOffAsksThrottleLast(t *testing.T) {
+func TestGateAsksThrottleLast(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := &Node{cfg: Config{Clock: func() Instant { return second }}}
 		n.throttle.ceiling.Store(ResyncFloor)
-		s := &resync{v: &Volume{node: n}, gate: make(chan struct{}, 1)}
+		s := newResync(&Volume{node: n}, 2, nil, 1)
 		s.ctx, s.cancel = context.WithTimeout(t.Context(), time.Minute)
 		defer s.cancel()
-		s.flying.Store(quietChunks)
+		s.gate.flying.Store(quietChunks)
 		time.AfterFunc(time.Second, func() {
 			n.throttle.charge(quietChunks * chunkBytes)
-			s.flying.Store(0)
+			s.gate.flying.Store(0)
 		})
-		if s.takeOff() == nil {
+		if s.gate.enter(s.ctx, 0) == nil {
 			t.Error("Y6: a chunk goes although the allowance is used up")
 		}
 	})
 }
 
 // A chunk waits for its place while a resync is gentle, and goes when that time is over.
-func TestTakeOffIsGentle(t *testing.T) {
+func TestGateIsGentle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const gentle = 300 * time.Millisecond
 		began := time.Now()
@@ -237,10 +237,10 @@ func TestTakeOffIsGentle(t *testing.T) {
 		n.SetResyncLatency(BearableLatency)
 		n.throttle.write.observe(second, time.Millisecond, ordinary)
 		n.throttle.write.observe(second, 10*time.Millisecond, copying)
-		s := &resync{v: &Volume{node: n}, gate: make(chan struct{}, 1)}
+		s := newResync(&Volume{node: n}, 2, nil, 1)
 		s.ctx, s.schedule = t.Context(), schedule{second, second + Instant(gentle)}
 		for chunk := range parallelChunks {
-			if err := s.takeOff(); err != nil {
+			if err := s.gate.enter(s.ctx, 0); err != nil {
 				t.Fatal(err)
 			}
 			if waited := time.Since(began); (gentle <= waited) != (gentleChunks <= chunk) || 2*gentle < waited {

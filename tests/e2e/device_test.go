@@ -160,7 +160,8 @@ func TestLostDisk(t *testing.T) {
 }
 
 // TestLostCapacityDisk loses a capacity disk for good under verified load. The node opens its pool without it, and
-// fetches its blocks from the other node by itself. -image-mib is the size of the data, 896 at least.
+// fetches its blocks from the other node by itself, even if it is killed meanwhile. -image-mib is the size of the data,
+// 896 at least.
 func TestLostCapacityDisk(t *testing.T) {
 	t.Parallel()
 	scenario(t)
@@ -193,12 +194,23 @@ func TestLostCapacityDisk(t *testing.T) {
 	_, err := lab.Run(r.ctx, *program, "store", "forget", lost.UUID, "--yes", "--config",
 		filepath.Join(r.c.Node(node).Dir, "twinsan.toml"))
 	r.must(err, "store forget")
+	r.cli("cluster", "set", "resync-rate", "10") // so that the kill comes in the middle
+	r.demo("start", node)
+	left := lost.Live
+	r.awaitDevices(node, "the first blocks", func(list []diskState) bool {
+		if len(list) == 3 {
+			left = list[1].Live
+		}
+		return 0 < left && left < lost.Live-8*mib
+	})
+	r.demo("kill", node)
+	r.cli("cluster", "set", "resync-rate", "auto")
 	r.demo("start", node)
 	began := time.Now()
 	r.awaitDevices(node, "the blocks of the disk", func(list []diskState) bool {
 		return len(list) == 2 || len(list) == 3 && list[1].Live == 0
 	})
-	t.Logf("%d MiB were fetched %.1f s after the start", lost.Live/mib, time.Since(began).Seconds())
+	t.Logf("%d MiB were fetched %.1f s after the start", left/mib, time.Since(began).Seconds())
 	r.must(r.c.WaitHealthy(r.ctx, 2*time.Minute), "the end of the disk")
 	load.progress(200, 30*time.Second)
 	load.stop()

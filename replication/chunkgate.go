@@ -1,0 +1,47 @@
+package replication
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+)
+
+// chunkGate admits the chunks or parcels of a resync or a repair, in the order of their arrival (Y6).
+type chunkGate struct {
+	node   *Node
+	places func(now Instant) int32 // how many may be under way
+	first  chan struct{}           // held by the goroutine that is next: it looks at the clock for all that wait
+	flying atomic.Int32
+}
+
+func newChunkGate(n *Node, places func(Instant) int32) *chunkGate {
+	return &chunkGate{node: n, places: places, first: make(chan struct{}, 1)}
+}
+
+// enter waits until one more may be under way, and charges so many bytes in advance. It asks the throttle last:
+// otherwise all that wait for a place would be sent at once, however low the rate is.
+func (g *chunkGate) enter(ctx context.Context, bytes int) error {
+	select {
+	case g.first <- struct{}{}:
+		defer func() { <-g.first }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	for g.places(g.node.now()) <= g.flying.Load() {
+		if !pause(ctx, 2*time.Millisecond) {
+			return ctx.Err()
+		}
+	}
+	if err := g.node.yield(ctx); err != nil {
+		return err
+	}
+	g.node.throttle.charge(bytes)
+	g.flying.Add(1)
+	return nil
+}
+
+// leave frees the place that enter has taken.
+func (g *chunkGate) leave() { g.flying.Add(-1) }
+
+// busy says whether any chunk is under way or waits.
+func (g *chunkGate) busy() bool { return g.flying.Load() > 0 || len(g.first) > 0 }
