@@ -30,7 +30,7 @@ type flusher struct {
 
 	// turn is held while devices flush. There is one flush at a time: a device reports an error only once, and the
 	// second caller must see that the store has failed.
-	turn ioLock
+	turn device.IOLock
 	long int // commits longer than shortCommit, modulo longCommits; guarded by logWriter.turn
 
 	mu      sync.Mutex

@@ -3,6 +3,7 @@ package lsfs
 import (
 	"sync"
 
+	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/disks"
 )
 
@@ -11,15 +12,15 @@ import (
 // wait for a head.
 type heads struct {
 	mu    sync.Mutex
-	locks map[*disks.Disk]*ioLock
+	locks map[*disks.Disk]*device.IOLock
 }
 
 // of returns the lock of a disk's head.
-func (h *heads) of(d *disks.Disk) *ioLock {
+func (h *heads) of(d *disks.Disk) *device.IOLock {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.locks[d] == nil {
-		h.locks[d] = new(ioLock)
+		h.locks[d] = new(device.IOLock)
 	}
 	return h.locks[d]
 }

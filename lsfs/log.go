@@ -45,7 +45,7 @@ type logWriter struct {
 	stats *counters
 	uncut *atomic.Int64 // bytes of log since the last checkpoint's cut: a replay reads all of them
 
-	turn ioLock
+	turn device.IOLock
 
 	segment    uint32 // open one; NoSegment before the first commit after Open
 	generation uint64

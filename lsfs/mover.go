@@ -24,7 +24,7 @@ type mover struct {
 
 	// turn is held while a segment is chosen, and while it is emptied, I/O included: one at a time. Its holder owns the
 	// fields below.
-	turn   ioLock
+	turn   device.IOLock
 	from   segmentCopy
 	out    [coldStreams + 1]outlet // the last one is on capacity
 	to     *outlet                 // where the segment's blocks go
@@ -37,8 +37,8 @@ type mover struct {
 	found  format.Entry            // scratch
 	flaws  flaws                   // of the segment
 
-	head    *ioLock // see takeHead; nil: none
-	route           // of the segment
+	head    *device.IOLock // see takeHead; nil: none
+	route                  // of the segment
 	packing recompressor
 }
 
@@ -51,7 +51,7 @@ type moving struct {
 	tasks int // moves of a task, which operations wait for
 
 	// posting is held while a mover posts tasks. Tasks come before operations, so many at once would starve them.
-	posting ioLock
+	posting device.IOLock
 	heads   heads
 	unread  unread
 	packed  packingCounts

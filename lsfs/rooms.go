@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/twinsan/twinsan/lsfs/catalogue"
+	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/disks"
 )
 
@@ -86,7 +87,7 @@ func (r *rooms) furnishScrub(s *Store, c *Config) {
 
 func (r *rooms) furnishMovers(s *Store, c *Config) {
 	all := &moving{core: core{s}, segs: s.segs, news: s.news, pool: s.id, tasks: c.portions.moves,
-		badFound: make(signal, 1), heads: heads{locks: map[*disks.Disk]*ioLock{}}}
+		badFound: make(signal, 1), heads: heads{locks: map[*disks.Disk]*device.IOLock{}}}
 	all.moved = func(kind uint8, bytes int) {
 		s.stats.cleaner.bytes.Add(int64(bytes))
 		if kind == streamCapacity {

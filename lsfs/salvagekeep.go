@@ -32,7 +32,7 @@ type keepStore interface {
 }
 
 func newKeeper(s *Store, x *salvager) *keeper {
-	h := &heads{locks: map[*disks.Disk]*ioLock{}}
+	h := &heads{locks: map[*disks.Disk]*device.IOLock{}}
 	return &keeper{core: core{s}, segs: s.segs, news: s.news, salvage: x, reader: func() *walker {
 		return &walker{s: s, heads: h, red: dedup.NewReducer(s.cfg.Key), buf: device.AlignedBuffer(int(s.segs.Bytes))}
 	}}

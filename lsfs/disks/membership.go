@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"sync"
 
 	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/format"
@@ -63,7 +62,7 @@ type Membership struct {
 	open    func(path string) (device.Device, error)
 	persist func(generation uint64, disks []Info) error
 
-	changing sync.Mutex // held during a change of the list; comes before all other locks
+	changing device.IOLock // held during a change of the list; comes before all other locks
 
 	// An administrator may pull a disk as soon as it is listed as drained, or no longer listed. So Disks shows the end
 	// of a drain only when it is durable. Guarded by the store's lock.

@@ -15,7 +15,7 @@ type Superblocks struct {
 
 	generation uint64 // of the list of disks; guarded by the store's lock
 
-	mu   sync.Mutex        // held while superblocks are written, and guards last
+	mu   device.IOLock     // held while superblocks are written, and guards last
 	last format.Superblock // as last written; Index and Device vary by disk
 }
 
