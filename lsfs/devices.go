@@ -28,7 +28,9 @@ func (s *Store) AddDevice(ctx context.Context, path string, o disks.NewDisk) (di
 // DrainDevice begins to move a device's data to the other devices, in the background; Devices shows the progress.
 // ErrNoSpace: the rest of the pool has no room for the data. On return the start of the drain is durable: the drain
 // goes on after a restart.
-func (s *Store) DrainDevice(ctx context.Context, id disks.ID) error { return s.members.Drain(ctx, id) }
+func (s *Store) DrainDevice(ctx context.Context, id disks.ID) error {
+	return s.rooms().cleaner.withRoomBeside(ctx, id, func() error { return s.members.Drain(ctx, id) })
+}
 
 // KeepDevice ends a drain, or puts a drained device back into use. It is durable on return.
 func (s *Store) KeepDevice(ctx context.Context, id disks.ID) error { return s.members.Keep(ctx, id) }

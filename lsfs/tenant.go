@@ -42,7 +42,7 @@ func (t tenant) Between(f func()) {
 // until checkpoints free segments.
 const remainMin = 2 * disks.SegmentsMin
 
-func (t tenant) Fits(segments int64, without string) error {
+func (t tenant) Fits(segments, free int64, without string) error {
 	if segments < remainMin {
 		return fmt.Errorf("%w: without device %s the pool has %d segments, it needs at least %d: add a device first",
 			ErrNoSpace, without, segments, remainMin)
@@ -51,6 +51,9 @@ func (t tenant) Fits(segments int64, without string) error {
 	if usable := t.usableOf(segments); usable < holds+t.waiting.Load() {
 		return fmt.Errorf("%w: the pool holds %d bytes, without device %s it has room for %d: "+
 			"add a device or delete data first", ErrNoSpace, holds, without, usable)
+	}
+	if free <= int64(t.reserve()) {
+		return errCramped
 	}
 	return nil
 }

@@ -12,8 +12,9 @@ import (
 
 // victims chooses the segments that the cleaner empties. The mover's turn guards it.
 type victims struct {
-	store victimStore
-	segs  *disks.Segments
+	store  victimStore
+	segs   *disks.Segments
+	spared disks.ID // a disk whose drain is about to begin; zero: none
 
 	// The result of the last scan of all segments.
 	list   []victim // best first
@@ -76,7 +77,7 @@ func (v *victims) take(done uint64) (n uint32, ok bool) {
 	n = format.NoSegment
 	v.segs.Inspect(func() {
 		for ; len(v.list) > 0 && !ok; v.list, v.urgent = v.list[1:], v.urgent-1 {
-			if ok = v.segs.At(v.list[0].segment).Cleanable(done); ok {
+			if ok = v.segs.At(v.list[0].segment).Cleanable(done) && v.yieldsRoom(v.list[0].segment); ok {
 				n = v.list[0].segment
 			}
 		}
@@ -103,7 +104,7 @@ func (v *victims) scan(limit int, need, blocks bool, done uint64) {
 		default:
 			continue
 		}
-		if score <= least {
+		if score <= least || !v.yieldsRoom(n) {
 			continue
 		}
 		if list = append(list, victim{n, score}); len(list) == cap(list) {
@@ -112,6 +113,13 @@ func (v *victims) scan(limit int, need, blocks bool, done uint64) {
 		}
 	}
 	v.list = bestVictims(list, limit)
+}
+
+// yieldsRoom says whether a segment can be used again when it is empty. Cleaning a disk that is drained only takes
+// room, and is left to the drainer. The caller has Store.mu.
+func (v *victims) yieldsRoom(n uint32) bool {
+	d := v.segs.DiskOf(n)
+	return d.InUse() && (v.spared == disks.ID{} || v.spared != d.ID)
 }
 
 // moveCost is the number of bytes that the live content of a segment takes at its new place. Each commit of pages has a

@@ -36,9 +36,15 @@ func (t *Segments) Census() (all Census) {
 	return all
 }
 
-// Returning counts the segments that checkpoints alone will free. It takes the lock itself.
+// Returning counts the segments that checkpoints alone will free on disks in use. It takes the lock itself.
 func (t *Segments) Returning() (n int32) {
-	t.Inspect(func() { n = t.Census().Returning })
+	t.Inspect(func() {
+		for _, d := range t.Disks() {
+			if d.open {
+				n += d.census.Returning
+			}
+		}
+	})
 	return n
 }
 

@@ -46,9 +46,9 @@ type Store interface {
 	Checkpoint() error
 	// Resized tells that Segments.Active has changed. The caller has the store's lock.
 	Resized()
-	// Fits returns an error if the data does not fit into so many active segments, those of one disk not included. The
-	// caller has the store's lock.
-	Fits(segments int64, without string) error
+	// Fits returns an error if the data does not fit into so many active segments, or if too few of them are free. One
+	// disk is left out of both numbers. The caller has the store's lock.
+	Fits(segments, free int64, without string) error
 	// Wake has the store look again for room, and for disks to empty.
 	Wake()
 }
@@ -326,11 +326,11 @@ func (m *Membership) join(d *Disk) error {
 // fitsWithout returns an error if the pool's data does not fit on the disks in use without d, after adding more
 // segments. The caller has the store's lock.
 func (m *Membership) fitsWithout(d *Disk, more int64) error {
-	left := int64(m.segs.Active()) + more
+	left, free := int64(m.segs.Active())+more, int64(m.segs.Free())+more
 	if d.open {
-		left -= int64(d.Count)
+		left, free = left-int64(d.Count), free-int64(d.census.States[SegmentFree])
 	}
-	return m.store.Fits(left, d.Path())
+	return m.store.Fits(left, free, d.Path())
 }
 
 // empty takes a disk out of use for new segments, so that it can be emptied. It runs between two commits, with the
@@ -407,6 +407,21 @@ func (m *Membership) Keep(ctx context.Context, id ID) error {
 		return fmt.Errorf("keep device: %w", err)
 	}
 	return nil
+}
+
+// EndDrains is Keep for all disks that are being drained, while the store opens. It returns their paths. The next
+// checkpoint makes the change durable.
+func (m *Membership) EndDrains() (paths []string) {
+	_ = m.change(func() error {
+		for _, d := range m.segs.Disks() {
+			if leaves(d.state) {
+				d.state, d.open, d.begun = format.MemberActive, true, 0
+				paths = append(paths, d.Path())
+			}
+		}
+		return nil
+	})
+	return paths
 }
 
 // works returns an error if a drained disk has failed. The store goes on without such a disk, but stops if the list

@@ -117,7 +117,7 @@ func (p *pool) Checkpoint() error {
 
 func (p *pool) Resized() { p.usable = int64(p.segs.Active()) }
 
-func (p *pool) Fits(segments int64, _ string) error {
+func (p *pool) Fits(segments, _ int64, _ string) error {
 	if segments < p.room {
 		return errFull
 	}
