@@ -122,7 +122,11 @@ func TestDamagedRootFallsBack(t *testing.T) {
 					len(sb.Previous))
 			}
 			if what == "directory" {
-				r.spoil(sb, r.directory(sb)[0])
+				page, older := r.directory(sb)[0], r.crash(devicetest.CrashOptions{})
+				if older.spoil(sb, sb.Root[0]); older.directory(sb)[0] == page {
+					continue // both checkpoints name this page
+				}
+				r.spoil(sb, page)
 			} else {
 				r.spoil(sb, sb.Root[0])
 			}

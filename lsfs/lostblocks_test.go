@@ -84,8 +84,11 @@ func (m *lostModel) verify() (state []suspect) {
 			if err != nil {
 				m.t.Fatal(err)
 			}
-			state = append(state, suspect{e: format.Entry{Fingerprint: l.e.Fingerprint, Damaged: l.e.Damaged,
-				Encoding: l.e.Encoding}})
+			e := format.Entry{Fingerprint: l.e.Fingerprint, Damaged: l.e.Damaged}
+			if l.e.Lost() { // a power cut may undo the packing of other blocks: moves are not flushed at once
+				e.Encoding = l.e.Encoding
+			}
+			state = append(state, suspect{e: e})
 			if want := fingerprintOf(m.c.red, n); l.e.Fingerprint != want {
 				m.t.Fatalf("volume %d block %d has another fingerprint than pattern %d", id, i, n)
 			}
