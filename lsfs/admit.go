@@ -10,7 +10,7 @@ import (
 )
 
 // Admit says whether a write would find room, for a caller that must know this before it gives the write a sequence
-// number. It does no I/O. A write that was admitted and is appended at once is not refused for lack of space.
+// number. It does no I/O. A write that is appended at once, with Op.Admitted, is not refused for lack of space.
 //
 // An overwritten block whose metadata is not in RAM counts as freeing nothing: it may be short, or shared. So a caller
 // that gets false reads that metadata (ReadOld), and asks again.
@@ -131,15 +131,23 @@ func (s *Store) fits(v *Volume, op *Op, add, own int64) bool {
 	return own <= freed || s.charged()+add-freed <= s.usable.Load()+s.slack
 }
 
+// holdsMissing says whether the remaining devices can take so many bytes in place of blocks of a lost one. Such blocks
+// count as stored, but replacing them frees no space.
+func (r *room) holdsMissing(bytes int64) bool {
+	missing := r.state.segs.Missing()
+	return missing == 0 || r.state.charged()-max(missing-bytes, 0) <= r.usable.Load()+r.slack
+}
+
 // freedBy sums the stored bytes that only the given range refers to. A block whose metadata is not resident counts as
 // a whole one. The caller has Store.mu.
-func (s *state) freedBy(v *Volume, start vol.BlockNo, count uint32) (freed int64) {
-	return s.freedWith(v, start, count, dedup.BlockSize+identityCost)
+func (r *room) freedBy(v *Volume, start vol.BlockNo, count uint32) (freed int64) {
+	return r.freedWith(v, start, count, dedup.BlockSize+identityCost)
 }
 
 // freedWith is freedBy, where a block whose metadata is not resident counts unknown bytes.
-func (s *state) freedWith(v *Volume, start vol.BlockNo, count uint32, unknown int64) (freed int64) {
-	kept, siblings := false, kin{}
+func (r *room) freedWith(v *Volume, start vol.BlockNo, count uint32, unknown int64) (freed int64) {
+	s, kept, siblings := r.state, false, kin{}
+	replaceable := r.holdsMissing(int64(count) * dedup.BlockSize)
 	for i := uint64(start); i < uint64(start)+uint64(count); i++ {
 		if i == uint64(start) || i%format.WordsPerPage == 0 {
 			leaf, _, _, shared := s.pg.LeafOf(v.mapTree, i)
@@ -161,7 +169,7 @@ func (s *state) freedWith(v *Volume, start vol.BlockNo, count uint32, unknown in
 			switch {
 			case missing != 0 || siblings.unknown > 0:
 				freed += unknown
-			case e != nil && format.EntryRefs(e) == 1:
+			case e != nil && format.EntryRefs(e) == 1 && (replaceable || s.segs.There(format.EntryAddr(e))):
 				freed += int64(format.EntryShare(e)) + identityCost
 			}
 		}

@@ -21,7 +21,7 @@ func (s *Store) stage(op *Op, refuse bool) error {
 	}
 	// An operation that was admitted before the cleaner gave up already has its number, and other replicas have it:
 	// it may use the reserve.
-	refuse = refuse && !(op.admitted && s.segs.Free() > reserveSegments/2)
+	refuse = refuse && !(op.timely && s.segs.Free() > reserveSegments/2)
 	if refuse && op.changesBlocks() && s.doubts.low.Load() && s.segs.Free() <= reserveSegments/2 {
 		// The owner's pool has room, so it did not refuse the operation: see spent.
 		s.stats.spaceRefused.Add(1)
@@ -144,7 +144,8 @@ func (s *Store) stageRoom(to *aim, op *Op, was *mark, refuse bool) error {
 	grow := b.bytes - was.bytes
 	own := grow + int64(len(b.fresh)-was.fresh)*identityCost + to.copies*format.PageSize
 	add := b.bytes + int64(len(b.fresh))*identityCost + b.copies*format.PageSize
-	if refuse && grow > 0 || s.usable.Load()+s.slack < s.charged()+add && !s.fits(to.volume, op, add, own) {
+	over := !op.Admitted && s.usable.Load()+s.slack < s.charged()+add
+	if refuse && grow > 0 || over && !s.fits(to.volume, op, add, own) {
 		s.stats.spaceRefused.Add(1)
 		return fmt.Errorf("volume %d: %d bytes of new data: %w", op.Volume, grow, ErrNoSpace)
 	}

@@ -215,6 +215,18 @@ func TestLostCapacityDoesNotFit(t *testing.T) {
 	if stored < 1000 || refused < 1000 {
 		t.Fatalf("%d blocks were stored, %d refused", stored, refused)
 	}
+	r := o.s.Room()
+	if r.Missing != int64(refused)*dedup.BlockSize || r.Live-r.Missing > r.Usable+o.s.slack {
+		t.Errorf("%d blocks are left: %+v", refused, r)
+	}
+	// Overwriting a missing block frees nothing. Only a write that was admitted before may exceed the limit.
+	op := o.write(1, o.seq+1, overfullBlocks*2/3, noise(1<<40))
+	if err := o.do(op); v.Admit(op.Start, op.Blocks) || !errors.Is(err, ErrNoSpace) {
+		t.Fatalf("a missing block is replaced: %v", err)
+	}
+	op.Admitted = true
+	o.must(op)
+	o.seq++
 	o.mustGoOn(t)
 }
 

@@ -9,7 +9,7 @@ import (
 
 // roomToMove returns errNoRoom if moves must not take room now (see throttle.go). A single move without stored bytes is
 // always allowed: it is the last of a segment that is cleaned, or marks a block as damaged. A copy that replaces a
-// block of a lost device takes room for good, so it must leave the room that overwriting needs.
+// block of a lost device takes room for good, so it has the limits of a write.
 func (s *Store) roomToMove(moves []move) error {
 	logged := 0
 	var lost *disks.Disk
@@ -25,22 +25,18 @@ func (s *Store) roomToMove(moves []move) error {
 	}
 	full := !s.fitsMoves(len(moves), logged) && (len(moves) != 1 || logged > 0)
 	if lost != nil {
-		if full = full || s.low(); full {
+		if !s.holdsMissing(int64(logged)) {
 			s.members.Stuck(lost, "the other devices have no room for the blocks that stood there: add a device")
-		} else if s.members.IsStuck(lost) && s.restFits(lost) {
+			return errNoRoom
+		}
+		if s.members.IsStuck(lost) && s.holdsMissing(s.segs.Missing()) {
 			s.members.Stuck(lost, "")
 		}
 	}
-	if full {
+	if full || lost != nil && s.short() {
 		return errNoRoom
 	}
 	return nil
-}
-
-// restFits says whether the other devices have room for all that a lost one held and that is not stored again yet.
-func (s *Store) restFits(lost *disks.Disk) bool {
-	spare := s.segs.Free() - s.reserve() - 2*s.span()
-	return int64(spare)*int64(s.segs.Bytes) > s.segs.LiveOf(lost)
 }
 
 // runMoves stores blocks at new places. Blocks that changed since they were read

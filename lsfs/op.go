@@ -89,6 +89,10 @@ type Op struct {
 	// may undo it, together with all later operations.
 	Relaxed bool
 
+	// Admitted: Volume.Admit has allowed this OpWrite, so it is stored even beyond the usable size. It may free less
+	// than Admit has counted, because another write has come to share the old blocks.
+	Admitted bool
+
 	// Sole: this node has the only good copy of the volume. Then an OpWrite, OpUnmap or OpClone whose metadata cannot
 	// be read does not fail, so that later operations can go on. It takes its sequence number and changes nothing; Done
 	// gets no error, and Refused is the *CorruptError.
@@ -111,8 +115,8 @@ type Op struct {
 	task *task // of an opTask
 	recordBytes,
 	payloadBytes uint32
-	// admitted: the store did not refuse growing operations when this one was appended.
-	admitted bool
+	// timely: the store did not refuse growing operations when this one was appended.
+	timely bool
 }
 
 // changesBlocks says whether the operation changes the map of a volume block by block.

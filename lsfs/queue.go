@@ -46,7 +46,7 @@ const crowdCommits = 8
 // be stored, Done gets the error when its turn comes.
 func (s *Store) Append(op *Op) {
 	op.next, op.err, op.task, op.Refused = nil, nil, nil, nil
-	op.admitted = !s.refusing()
+	op.timely = !s.refusing()
 	s.inspect(op)
 	q := &s.queue
 	q.mu.Lock()

@@ -55,6 +55,7 @@ type repairStore interface {
 	ReadFingerprint(ctx context.Context, fp *dedup.Fingerprint, buf []byte) (dedup.Block, error)
 	replaceDamaged(list ...intactCopy) error
 	flashDebt(n int64) time.Duration
+	cleanerDebt(n int64) time.Duration
 	yield(y *yielding, worked time.Duration, stop <-chan struct{})
 }
 
@@ -101,7 +102,8 @@ func (k *repairer) store(list []*repair) {
 		copies[i] = intactCopy{r.bid, r.e.Addr, r.copy}
 		bytes += len(r.copy.Data)
 	}
-	time.Sleep(k.core.flashDebt(int64(bytes))) // else repairs fill the flash, and only hosts are throttled for it
+	// Else repairs use up the free segments, and only hosts are throttled for it.
+	time.Sleep(k.core.flashDebt(int64(bytes)) + min(k.core.cleanerDebt(int64(bytes)), cleanTick))
 	err := k.core.replaceDamaged(copies...)
 	if half := len(list) / 2; half > 0 && errors.As(err, new(*CorruptError)) {
 		k.store(list[:half])

@@ -9,6 +9,7 @@ import (
 type Room struct {
 	Size    int64 // of all segments
 	Live    int64 // blocks that are referenced, and what their metadata takes in the long run
+	Missing int64 // the part of Live that was on a lost device, and is not stored again yet
 	Garbage int64 // dead data in used segments; the cleaner frees it
 	Free    int64 // in free segments, and the unwritten rest of open ones
 	Usable  int64 // Live may grow up to here; beyond it new data gets ErrNoSpace
@@ -19,12 +20,13 @@ type Room struct {
 // Room returns the levels of the pool. It is free, except that it looks at each volume if some are reserved.
 func (s *Store) Room() Room {
 	r := Room{
-		Size:   s.segs.Size(),
-		Live:   s.charged(),
-		Free:   s.blank(),
-		Usable: s.usable.Load(),
-		Kept:   s.kept(),
-		Whole:  s.wholeBytes(),
+		Size:    s.segs.Size(),
+		Live:    s.charged(),
+		Missing: s.segs.Missing(),
+		Free:    s.blank(),
+		Usable:  s.usable.Load(),
+		Kept:    s.kept(),
+		Whole:   s.wholeBytes(),
 	}
 	r.Garbage = max(0, r.Size-r.Free-s.segs.Live())
 	return r

@@ -172,8 +172,5 @@ func (s *Store) Stats() Stats {
 	return st
 }
 
-// SpaceRefused returns the number of operations refused for lack of space. It is free.
-func (s *Store) SpaceRefused() int64 { return s.stats.spaceRefused.Load() }
-
 // Unflushed is how many bytes of log are written and wait for their flush.
 func (s *Store) Unflushed() int64 { return s.log.flush.waits() }

@@ -269,14 +269,7 @@ func (r *room) paused() bool {
 // owed, the wait begins.
 func (r *room) charge(n int64, pages int64) {
 	p := &r.throttle
-	size := int64(r.state.segs.Bytes)
-	free := r.freeBytes() - int64(r.reserve())*size
-	span := int64(r.span()) * size
-	if free < span {
-		owed := float64(p.cost.Load()) / 1024 * float64(n+pages*format.PageSize) * float64(span-free) / float64(
-			max(free, span/64))
-		p.debt += time.Duration(owed)
-	}
+	p.debt += r.cleanerDebt(n + pages*format.PageSize)
 	dirty := r.state.pg.DirtyPages() + r.cut.Left()
 	if start := r.dirtyLate; start < dirty {
 		owed := float64(p.cost.Load()) / 1024 * float64(pages*format.PageSize) * float64(dirty-start) / float64(
@@ -293,6 +286,17 @@ func (r *room) charge(n int64, pages int64) {
 	r.stats.throttledNanos.Add(int64(wait))
 	p.until.Store(int64(time.Since(p.started) + wait))
 	p.timer.Reset(wait)
+}
+
+// cleanerDebt is the waiting time that n written bytes owe to the cleaner.
+func (r *room) cleanerDebt(n int64) time.Duration {
+	size := int64(r.state.segs.Bytes)
+	free, span := r.freeBytes()-int64(r.reserve())*size, int64(r.span())*size
+	if span <= free {
+		return 0
+	}
+	cost := float64(r.throttle.cost.Load()) / 1024
+	return time.Duration(cost * float64(n) * float64(span-free) / float64(max(free, span/64)))
 }
 
 // flashShort says whether operations are throttled until demotion has made room on flash.

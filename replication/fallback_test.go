@@ -190,8 +190,9 @@ func TestFallbackOfDeletedVolume(t *testing.T) {
 // keeping is a pool that counts fallbacks and may say that it is full.
 type keeping struct {
 	Pool
-	taken atomic.Int32
-	full  atomic.Bool
+	taken   atomic.Int32
+	full    atomic.Bool
+	missing atomic.Int64
 }
 
 func (p *keeping) ForgeSnapshot(ctx context.Context, id, of, base vol.ID, blocks uint64) error {
@@ -203,6 +204,7 @@ func (p *keeping) ForgeSnapshot(ctx context.Context, id, of, base vol.ID, blocks
 
 func (p *keeping) Room() lsfs.Room {
 	r := p.Pool.Room()
+	r.Missing = p.missing.Load()
 	if p.full.Load() {
 		r.Live = r.Usable
 	}

@@ -78,6 +78,7 @@ type Node struct {
 
 	start struct {
 		looked chan struct{} // closed when the first Update has opened the local copies
+		whole  atomic.Bool   // see noteWhole
 		found  sync.Once
 		ticked atomic.Int64 // Instant of the newest tick, to detect pauses
 	}
@@ -199,12 +200,6 @@ var (
 	errReplaced = errors.New("the peer opened a newer link")
 	errGone     = errors.New("the peer's process is gone")
 )
-
-// freeRoom returns how many bytes of new data this node's pool can still take.
-func (n *Node) freeRoom() uint64 {
-	r := n.pool.Room()
-	return uint64(max(r.Usable-r.Live-r.Kept, 0))
-}
 
 // answer completes a request that got no number with err. For errElsewhere it passes the request on.
 func (n *Node) answer(r *Request, err error) {

@@ -381,6 +381,7 @@ func (p *dialer) granted(l *link.Link, meta []byte) error {
 		return err
 	}
 	p.room.Store(int64(min(b.Room, math.MaxInt64)))
+	p.overdrawn.Store(b.Room == wire.RoomOverdrawn)
 	p.echoed.Store(max(p.echoed.Load(), b.Nonce))
 	p.unheard.Store(0)
 	p.paced(b)

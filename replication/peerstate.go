@@ -30,11 +30,12 @@ type peer struct {
 	greeted atomic.Int64  // Instant of its newest greeting to us
 	newest  atomic.Uint64 // the highest incarnation that has greeted us or answered a greeting
 
-	stood    atomic.Pointer[map[vol.ID]wire.Position] // positions of its replicas when it greeted
-	slow     atomic.Bool                              // it reports a slow device
-	micros   [2]atomic.Uint32                         // latency of its devices by class, µs; 0: unknown
-	trips    atomic.Int64                             // beacons answered since the last call of pace
-	tripTime atomic.Int64                             // total round trip time of those beacons, in nanoseconds
+	stood     atomic.Pointer[map[vol.ID]wire.Position] // positions of its replicas when it greeted
+	slow      atomic.Bool                              // it reports a slow device
+	overdrawn atomic.Bool                              // its last answer had wire.RoomOverdrawn
+	micros    [2]atomic.Uint32                         // latency of its devices by class, µs; 0: unknown
+	trips     atomic.Int64                             // beacons answered since the last call of pace
+	tripTime  atomic.Int64                             // total round trip time of those beacons, in nanoseconds
 }
 
 func newPeer(id NodeID) *peer {

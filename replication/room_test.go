@@ -82,6 +82,31 @@ func TestFullPeer(t *testing.T) {
 	}
 }
 
+// TestOverdrawnPeer: a full pool that lacks the blocks of a lost disk limits no writes, until it has them again.
+func TestOverdrawnPeer(t *testing.T) {
+	t.Parallel()
+	b, pool := newBench(t), &keeping{}
+	b.wrapPool(2, func(p Pool) Pool { pool.Pool = p; return pool })
+	a, c := b.pair(16 << 20)
+	if pool.missing.Store(blockSize); c.Overdrawn(2) {
+		t.Error("a pool with room is overdrawn")
+	}
+	pool.full.Store(true)
+	eventually(t, "the owner hears of it", func() bool { return a.Overdrawn(2) })
+	a.write(t, 0, pattern(1, 64<<10))
+	pool.missing.Store(0)
+	eventually(t, "the owner hears of the repair", func() bool { return !a.Overdrawn(2) })
+	err := a.do(&Request{Op: OpWrite, Off: 1 << 20, Len: blockSize, Data: pattern(2, blockSize)})
+	if !errors.Is(err, ErrNoSpace) {
+		t.Errorf("new data: %v", err)
+	}
+	b.createAs(2, 1<<20, 3) // its owner never comes
+	eventually(t, "the new volume is known", func() bool { return c.Volume(2) != nil })
+	if c.Overdrawn(2) {
+		t.Error("a new copy lifts the limit of a node that was whole")
+	}
+}
+
 // TestFullStranger: the pool of a replica that is out of sync, and cannot be filled, is full. Hosts go on writing to
 // the copies in sync.
 func TestFullStranger(t *testing.T) {

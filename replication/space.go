@@ -33,7 +33,10 @@ func (s *space) mayUnmap(start vol.BlockNo, count uint32) bool {
 }
 
 // hasRoom returns true if there is room for w's new data, and counts a refusal if not.
-func (s *space) hasRoom(w *work) bool { return s.admit(s.fits(w)) }
+func (s *space) hasRoom(w *work) bool {
+	w.op.Admitted = s.fits(w)
+	return s.admit(w.op.Admitted)
+}
 
 // fits returns true if the pool of every member can take w's new data; a replica that is being filled
 // does not count. If room is short, writes that free as much as they take still pass: overwrites, zeros
@@ -77,7 +80,7 @@ func (s *space) readOld(c Copy, w *work) bool {
 
 // still returns ErrNoSpace if w had to wait for its range and this node's pool has no room for it any more. Each write
 // that waits was admitted as if it were the only one, and a snapshot may have been taken meanwhile, which keeps what w
-// overwrites. The store of an owner stops if it finds no room for an operation that has a number.
+// overwrites. The store of an owner has to take each operation that has a number.
 func (s *space) still(w *work) error {
 	if c := s.copy.Load(); !w.hold.waited || c == nil || s.admit(c.Admit(w.op.Start, w.op.Blocks)) {
 		return nil

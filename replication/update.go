@@ -64,6 +64,7 @@ func (n *Node) Update(records []Record, nodes []NodeID) {
 			v.copy.placing.mu.Unlock()
 		}
 	}
+	n.noteWhole()
 	n.start.found.Do(func() { close(n.start.looked) })
 	// A copy is deleted only when a record says that the volume is deleted or placed elsewhere. A copy
 	// without a record stays: a cluster state that is older than the pool must never cost data (M8).

@@ -144,7 +144,8 @@ func (p *workPool) put(w *work) {
 	clear(w.op.Blocks)
 	w.op.Blocks, w.op.Pinned, w.op.State = w.op.Blocks[:0], w.op.Pinned[:0], nil
 	w.op.Source, w.op.SourceStart, w.op.Snapshot = 0, 0, 0
-	w.op.Done, w.op.Warm, w.op.Relaxed, w.op.Sole, w.op.Refused = nil, false, false, false, nil
+	w.op.Done, w.op.Refused = nil, nil
+	w.op.Warm, w.op.Relaxed, w.op.Sole, w.op.Admitted = false, false, false, false
 	w.buf, w.index = w.buf[:0], w.index[:0]
 	w.v, w.req, w.then, w.from, w.body = nil, nil, nil, nil, nil
 	w.ask, w.err, w.source, w.sourceNext = nil, nil, vol.OpID{}, 0

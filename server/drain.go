@@ -30,7 +30,7 @@ const logoutWithin = 10 * time.Second
 
 // drain moves the volumes that this node owns to other nodes while the node is recorded as draining, and then asks the
 // remaining initiators to log out. A volume that cannot move now is tried again at the next tick. Of an evacuated node
-// it moves the deleted volumes.
+// it moves the deleted volumes. An overdrawn node gives its volumes away too, but keeps its initiators.
 func (d *drainer) drain(ctx context.Context) {
 	state, parts := d.mover.cluster.State(), d.mover.route.serving()
 	self := state.Node(d.mover.cluster.Self())
@@ -39,9 +39,12 @@ func (d *drainer) drain(ctx context.Context) {
 	}
 	if !self.Draining {
 		d.left = false
-		if self.Mode == cluster.ModeEvacuating { // the steward moves the others
+		switch {
+		case self.Mode == cluster.ModeEvacuating: // the steward moves the others
 			d.drainTrash(ctx, state, parts)
-		} else {
+		case parts.replication.Overdrawn(self.ID):
+			d.handOver(ctx, state, parts)
+		default:
 			d.said = ""
 		}
 		return
@@ -57,12 +60,7 @@ func (d *drainer) drain(ctx context.Context) {
 			d.trouble(v.Name, "no other node that is linked and stays has a copy in sync")
 			continue
 		}
-		once, cancel := context.WithTimeout(ctx, moveMax)
-		err := d.mover.moveHere(once, parts, v, to)
-		cancel()
-		if err != nil && ctx.Err() == nil {
-			d.trouble(v.Name, err.Error())
-		}
+		d.move(ctx, parts, v, to)
 	}
 	d.drainTrash(ctx, state, parts)
 	if owned > 0 {
@@ -88,10 +86,27 @@ func (d *drainer) drainTrash(ctx context.Context, state *cluster.State, parts *s
 		if t.Volume.Record.Owner != d.mover.cluster.Self() || to == nil {
 			continue
 		}
-		once, cancel := context.WithTimeout(ctx, moveMax)
-		if err := d.mover.moveHere(once, parts, t.Volume, to); err != nil && ctx.Err() == nil {
-			d.trouble(t.Volume.Name, err.Error())
+		d.move(ctx, parts, t.Volume, to)
+	}
+}
+
+// handOver moves the volumes of this overdrawn node to nodes that are not.
+func (d *drainer) handOver(ctx context.Context, state *cluster.State, parts *serving) {
+	for _, v := range state.Volumes {
+		if v.Record.Deleted || v.Record.Owner != d.mover.cluster.Self() {
+			continue
 		}
-		cancel()
+		if to := d.mover.destination(state, parts, v); to != nil && !parts.replication.Overdrawn(to.ID) {
+			d.move(ctx, parts, v, to)
+		}
+	}
+}
+
+// move makes one attempt to move a volume.
+func (d *drainer) move(ctx context.Context, parts *serving, v *cluster.Volume, to *cluster.Node) {
+	once, cancel := context.WithTimeout(ctx, moveMax)
+	defer cancel()
+	if err := d.mover.moveHere(once, parts, v, to); err != nil && ctx.Err() == nil {
+		d.trouble(v.Name, err.Error())
 	}
 }

@@ -36,7 +36,13 @@ func (mv *mover) move(ctx context.Context, state *cluster.State, v *cluster.Volu
 		return nil
 	}
 	err := mv.route.atOwner(ctx, state, v, ownerOnly,
-		func(parts *serving) error { return mv.moveHere(ctx, parts, v, to) },
+		func(parts *serving) error {
+			if parts.replication.Overdrawn(to.ID) {
+				return fmt.Errorf("%w: node %s lacks room for its copies, and would refuse writes\n  add a disk "+
+					"first: twinsan device add %s DISK", ErrRefused, to.Name, to.Name)
+			}
+			return mv.moveHere(ctx, parts, v, to)
+		},
 		func(ctx context.Context, p Peers, owner *Elsewhere) error {
 			return p.MoveVolume(ctx, owner.Node, owner.Address, v.UUID.String(), to.Name)
 		})
@@ -93,18 +99,19 @@ func (mv *mover) moveHere(ctx context.Context, parts *serving, v *cluster.Volume
 // moveMax is how long the drainer waits for one volume to move.
 const moveMax = 20 * time.Second
 
-// destination returns the node that takes over a volume when this one is drained; nil: there is none now.
-func (mv *mover) destination(state *cluster.State, parts *serving, v *cluster.Volume) *cluster.Node {
+// destination returns the node that takes over a volume when this one is drained; nil: there is none now. An
+// overdrawn node is the last choice.
+func (mv *mover) destination(state *cluster.State, parts *serving, v *cluster.Volume) (to *cluster.Node) {
 	for _, id := range v.Record.InSync {
 		node := state.Node(id)
 		if id == mv.cluster.Self() || node == nil || !node.Stays() {
 			continue
 		}
-		if linked, _, _ := parts.replication.Peer(id); linked {
-			return node
+		if linked, _, _ := parts.replication.Peer(id); linked && (to == nil || parts.replication.Overdrawn(to.ID)) {
+			to = node
 		}
 	}
-	return nil
+	return to
 }
 
 // dropReplica removes a replica. If its node owns the volume, the volume moves first.

@@ -83,7 +83,8 @@ func (n *Node) look(ctx context.Context, w *spaceWatch) {
 				fmt.Sprintf("pool of node %s is %d %% full, below %d %% again", n.id.Name, percent, mark))
 		}
 	}
-	if total := uint64(n.store.SpaceRefused() + parts.replication.Refusals()); n.disks.refused.note(total, time.Now()) {
+	// The store refuses only as a replica, and hosts do not notice that.
+	if total := uint64(parts.replication.Refusals()); n.disks.refused.note(total, time.Now()) {
 		n.journal.report(slog.LevelError, "writes-refused",
 			fmt.Sprintf("node %s refuses writes for want of space: a pool is full", n.id.Name))
 	}

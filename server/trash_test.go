@@ -253,7 +253,7 @@ func TestDeletedMakeRoom(t *testing.T) {
 	if first < 0 || !strings.Contains(events[first].Text, gone[0]) {
 		t.Errorf("the oldest volume, %s, did not go first: %+v", gone[0], events)
 	}
-	if refused := n.store.SpaceRefused(); refused != 0 {
+	if refused := n.store.Stats().SpaceRefused; refused != 0 {
 		t.Errorf("%d writes were refused", refused)
 	}
 }

@@ -57,13 +57,17 @@ func (t *Segments) LiveOf(d *Disk) (live int64) {
 // update runs a change of a segment's state or bytes in use, and tells census and ledger. Code that changes these
 // fields in another way calls recount afterwards.
 func (t *Segments) update(n uint32, change func()) {
-	seg, c := &t.all[n], &Census{}
+	seg, c, lost := &t.all[n], &Census{}, false
 	if d := t.DiskOf(n); d != nil { // damaged metadata may name a segment of no disk
-		c = &d.census
+		c, lost = &d.census, d.Lost()
 	}
+	was := c.Live
 	c.count(seg, -1)
 	change()
 	c.count(seg, 1)
+	if lost {
+		t.missing.Add(c.Live - was)
+	}
 	t.ledger.mark(n)
 }
 

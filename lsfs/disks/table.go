@@ -46,6 +46,7 @@ type Segments struct {
 	countOf [classes]atomic.Int32 // active by class
 	live    atomic.Int64          // sum of live and pages
 	data    atomic.Int64          // sum of live
+	missing atomic.Int64          // of data, on disks that were given up
 	astray  atomic.Bool           // some segments are of another class than was wanted
 
 	// Of the goroutine that discards (discard.go).
@@ -159,11 +160,13 @@ func (t *Segments) part(d *Disk) {
 func (t *Segments) recount() {
 	var present, active, free, idle int32
 	var freeOf, countOf [classes]int32
+	var missing int64
 	clear(t.free)
 	t.ledger.markAll(len(t.all))
 	for _, d := range t.Disks() {
 		d.low, d.census = d.First, t.takeCensus(d)
 		if d.Lost() {
+			missing += d.census.Live
 			continue
 		}
 		present += int32(d.Count)
@@ -185,6 +188,7 @@ func (t *Segments) recount() {
 	t.active.Store(active)
 	t.nFree.Store(free)
 	t.idle.Store(idle)
+	t.missing.Store(missing)
 	for c := range classes {
 		t.freeOf[c].Store(freeOf[c])
 		t.countOf[c].Store(countOf[c])
@@ -320,6 +324,9 @@ func (t *Segments) Live() int64 { return t.live.Load() }
 
 // Data is the number of bytes of blocks that are in use.
 func (t *Segments) Data() int64 { return t.data.Load() }
+
+// Missing is the part of Data that was on disks that are given up.
+func (t *Segments) Missing() int64 { return t.missing.Load() }
 
 // Tiered says whether the pool has disks of both classes in use.
 func (t *Segments) Tiered() bool { return t.ActiveOf(Flash) > 0 && t.ActiveOf(Capacity) > 0 }

@@ -213,6 +213,10 @@ type Lease struct {
 	Epoch  vol.Epoch
 }
 
+// RoomOverdrawn is the Room of a node whose pool cannot hold its copies. Nodes that do not know this value
+// take it for unlimited room, which has the right effect on writes.
+const RoomOverdrawn = 1<<64 - 1
+
 // BeaconBody is the meta part of Beacon and BeaconAck. Sent is the clock of the Beacon's sender, and
 // comes back unchanged in the BeaconAck, with the granted leases. Echo is the newest nonce that the
 // sender of a Beacon has got back from the other side (L3). Room is the free room of the sender's pool
