@@ -19,6 +19,7 @@ type cleaner struct {
 	garbageMax int64 // percent of the pool
 
 	demote func() (more bool)   // keeps room for the log on flash, in turn with all other work
+	drain  func() (more bool)   // empties disks that leave; it is one of urgent too
 	urgent []func() (more bool) // other work for the mover, done while enough segments are free
 	timed  []func()             // work that is done at each tick
 
@@ -74,11 +75,7 @@ func (c *cleaner) loop() {
 		case <-tick.C:
 			ticked = true
 		}
-		for c.may() && c.step() {
-			if !c.store.levels().short() {
-				c.demote()
-			}
-		}
+		c.catchUp()
 		if c.may() && c.demote() {
 			c.shortage.raise()
 		}
@@ -100,6 +97,23 @@ func (c *cleaner) loop() {
 			for _, f := range c.timed {
 				f()
 			}
+		}
+	}
+}
+
+// drainTurn is the number of the cleaner's steps for each step of a drain. In a full pool they free about two segments,
+// so hosts keep half of that room.
+const drainTurn = 8
+
+// catchUp cleans until enough segments are free. Busy hosts may prevent that, so demotion and drains get turns.
+func (c *cleaner) catchUp() {
+	for steps := 1; c.may() && c.step(); steps++ {
+		if c.store.levels().short() {
+			continue
+		}
+		if c.demote(); drainTurn <= steps {
+			steps = 0
+			c.drain()
 		}
 	}
 }

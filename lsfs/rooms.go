@@ -120,7 +120,7 @@ func (r *rooms) furnishCleaner(s *Store, c *Config) {
 	t := &r.tiers
 	t.core, t.segs, t.heat, t.crew, t.span = inside, s.segs, &s.heat, &k.crew, &s.flashSpan
 	r.drainer = drainer{core: inside, disks: s.members, segs: s.segs, crew: &k.crew}
-	k.demote, k.urgent = t.demote, []func() bool{r.drainer.step, t.step}
+	k.demote, k.drain, k.urgent = t.demote, r.drainer.step, []func() bool{r.drainer.step, t.step}
 	k.timed = []func(){inside.salvageStep, t.cool, func() { cold.step(k.may) }}
 }
 
