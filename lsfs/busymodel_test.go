@@ -30,7 +30,7 @@ func TestBusyModel(t *testing.T) {
 	if lab.Race {
 		steps = 4
 	}
-	eachSeed(t, 1, func(t *testing.T, seed uint64) {
+	eachSeed(t, 3, func(t *testing.T, seed uint64) {
 		synctest.Test(t, func(t *testing.T) {
 			p := newBusyPool(t, seed)
 			defer p.stop()
@@ -43,7 +43,30 @@ func TestBusyModel(t *testing.T) {
 				p.finish()
 			}
 		})
-	}, 216)
+	})
+}
+
+// TestBusyDrain: a disk is replaced while hosts keep the cleaner from ever catching up.
+func TestBusyDrain(t *testing.T) {
+	if lab.Race {
+		t.Skip("the detector slows it too much, and TestBusyModel has the same goroutines")
+	}
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const seed = 12 // of a pool of flash that gets more than three quarters full
+		p := newBusyPool(t, seed)
+		defer p.stop()
+		old, err := p.s.AddDevice(t.Context(), p.newDisk(disks.Flash, 2), disks.NewDisk{})
+		p.allow(err)
+		p.resume()
+		time.Sleep(40 * time.Second)
+		_, err = p.s.AddDevice(t.Context(), p.newDisk(disks.Flash, 4), disks.NewDisk{Replaces: old.ID})
+		p.allow(err)
+		time.Sleep(6 * time.Second)
+		if slices.ContainsFunc(p.s.Devices(), func(d disks.Info) bool { return d.ID == old.ID }) {
+			t.Errorf("the disk does not leave: %+v", p.s.Devices())
+		}
+	})
 }
 
 // busyPool is a store under load.
@@ -180,7 +203,7 @@ func (p *busyPool) disturb() {
 		err = s.KeepDevice(ctx, d.ID)
 	case k == 5:
 		err = s.RemoveDevice(ctx, d.ID)
-	case k == 6:
+	case k == 6 && !s.Scrub().Running:
 		s.StartScrub(true)
 	case k == 7:
 		displace(s)

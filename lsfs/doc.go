@@ -79,6 +79,7 @@
 //	segmentread.go unread.go     reading a segment, around its bad sectors; trying again later
 //	cold.go recompress.go        compressing cold blocks anew, eight at a time
 //	tier.go flashscan.go drain.go  blocks that move between classes of devices, or leave a device
+//	drainroom.go                   the free segments that a drain needs before it begins
 //	trim.go                      freeing the blocks behind new ends, and of deleted volumes and snapshots
 //	background.go duplicates.go mergemark.go  merging blocks that are stored twice
 //	scrub.go scrubpass.go        passes that verify all that is stored, and repair it; their phases:

@@ -75,6 +75,24 @@ func TestCrampedDrain(t *testing.T) {
 	}
 }
 
+// TestRoomBeside: one round makes the room, because it leaves the emptier segments of the second disk alone.
+func TestRoomBeside(t *testing.T) {
+	oneClient(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s, calls := newCrampedPool(t, 0).s, 0
+		defer mustClose(t, s)
+		id := s.Devices()[1].ID
+		err := s.rooms().cleaner.withRoomBeside(t.Context(), id, func() error {
+			calls++
+			return s.members.Drain(t.Context(), id)
+		})
+		if err != nil || calls != 2 {
+			t.Errorf("after %d calls: %v", calls, err)
+		}
+	})
+}
+
 // carelessTenant allows each drain.
 type carelessTenant struct{ tenant }
 
