@@ -186,6 +186,7 @@ func TestThrottleBursts(t *testing.T) {
 // The limit of a resync ends with it, however busy hosts are.
 func TestLimitEndsWithResync(t *testing.T) {
 	var n Node
+	n.fetches.init(&n)
 	at := 100 * second
 	slow := func(float64) time.Duration { return time.Second / 10 }
 	n.resyncs.active.Store(1)
