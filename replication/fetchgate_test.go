@@ -127,7 +127,11 @@ func TestShortFetchesKeepRate(t *testing.T) {
 		c.SetResyncRate(1 << 20)
 		p.wanted = p.wanted[:urgentBlocks]
 		for _, how := range []string{"together", "one by one"} {
-			if took := p.fetch(c.Intact, 12); took < 2500*time.Millisecond || took > 4*time.Second {
+			var took time.Duration
+			for range 12 { // in turn, so that the time does not depend on the order of goroutines
+				took += p.fetch(c.Intact, 1)
+			}
+			if took < 2500*time.Millisecond || took > 4*time.Second {
 				t.Errorf("3 MiB take %v %s, with 1 MiB/s", took, how)
 			}
 			p.misplace()
