@@ -33,16 +33,11 @@ func (n *Node) serveFetch(l *link.Link, h wire.Header, fp dedup.Fingerprint, ind
 	if urgentBlocks < len(index) {
 		gate = &n.fetches.serving
 	}
-	_, err := gate.pass(n.ctx, len(index), func() ([]dedup.Block, error) {
-		return n.answerFetch(l, h, fp, index)
-	})
-	if err != nil {
-		l.ReplyError(h, err)
-	}
+	gate.pass(n.ctx, len(index), func() int { return n.answerFetch(l, h, fp, index) })
 }
 
-// answerFetch sends the blocks of index, or without one the block of fp. It returns them, or an error to send instead.
-func (n *Node) answerFetch(l *link.Link, h wire.Header, fp dedup.Fingerprint, index []uint32) ([]dedup.Block, error) {
+// answerFetch sends the blocks of index, or without one the block of fp. It returns their bytes.
+func (n *Node) answerFetch(l *link.Link, h wire.Header, fp dedup.Fingerprint, index []uint32) (bytes int) {
 	id, start := vol.ID(h.Volume), vol.BlockNo(h.Epoch-1)
 	blocks, err := make([]dedup.Block, 1), error(nil)
 	if index != nil {
@@ -55,14 +50,18 @@ func (n *Node) answerFetch(l *link.Link, h wire.Header, fp dedup.Fingerprint, in
 		}
 	}
 	if err != nil {
-		return nil, err
+		l.ReplyError(h, err)
+		return 0
 	}
 	if meta, data := wire.ContentParts(index, blocks); len(index) <= urgentBlocks {
 		l.Reply(h, meta, data)
 	} else {
 		l.ReplyAfterBacklog(h, meta, data)
 	}
-	return blocks, nil
+	for i := range blocks {
+		bytes += len(blocks[i].Data)
+	}
+	return bytes
 }
 
 // sourceOf returns a replica or snapshot of this node, or nil.

@@ -31,13 +31,12 @@ func (n *Node) Intact(ctx context.Context, list []lsfs.Wanted) {
 	case <-ctx.Done():
 		return
 	}
-	// The only error is that of ctx.
-	_, _ = f.asking.pass(ctx, len(missing), func() (got []dedup.Block, _ error) {
+	f.asking.pass(ctx, len(missing), func() (bytes int) {
 		fetchEach(nodes, missing, ctx.Done())
 		for _, w := range missing {
-			got = append(got, w.Block)
+			bytes += len(w.Block.Data)
 		}
-		return got, nil
+		return bytes
 	})
 }
 
@@ -108,18 +107,27 @@ func fetchTogether(ctx context.Context, l *link.Link, list []*lsfs.Wanted, gate 
 			continue
 		}
 		calls.Go(func() error {
-			blocks, err := gate.pass(ctx, len(index), func() ([]dedup.Block, error) {
-				return fetchAt(l, placeHeader(first.Volume, first.Start), part[0].Fingerprint, index, ctx.Done())
-			})
-			for i, b := range blocks {
-				if b.Fingerprint == part[i].Fingerprint {
-					part[i].Block, part[i].Err = b, nil
-				}
-			}
-			return err
+			gate.pass(ctx, len(index), func() int { return fetchPart(l, first, index, part, ctx.Done()) })
+			return nil
 		})
 	}
-	_ = calls.Wait() // the blocks that are left are asked for one by one
+	_ = calls.Wait() // each block has its own error
+}
+
+// fetchPart makes one call of fetchTogether, and returns the bytes that arrived. The blocks of part are at these
+// distances from the first place.
+func fetchPart(l *link.Link, first lsfs.Place, index []uint32, part []*lsfs.Wanted,
+	cancel <-chan struct{}) (bytes int) {
+	blocks, err := fetchAt(l, placeHeader(first.Volume, first.Start), part[0].Fingerprint, index, cancel)
+	if err != nil {
+		return 0 // the blocks are asked for one by one
+	}
+	for i, b := range blocks {
+		if bytes += len(b.Data); b.Fingerprint == part[i].Fingerprint {
+			part[i].Block, part[i].Err = b, nil
+		}
+	}
+	return bytes
 }
 
 // fetchEach asks for each block of a list by itself, at one node after the other.

@@ -5,8 +5,6 @@ import (
 	"math"
 	"sync/atomic"
 	"time"
-
-	"github.com/twinsan/twinsan/dedup"
 )
 
 // fetches is the state of the repairs for which no host waits, such as those after the loss of a disk. They give way
@@ -49,21 +47,18 @@ func (g *fetchGate) active(now Instant) bool {
 	return g.busy() || ended != 0 && now-ended < fetchesLinger
 }
 
-// pass calls get for so many blocks when it is their turn: at once, if g is nil.
-func (g *fetchGate) pass(ctx context.Context, count int, get func() ([]dedup.Block, error)) ([]dedup.Block, error) {
+// pass calls get for so many blocks when it is their turn: at once, if g is nil. get returns the bytes that travelled.
+// If ctx ends first, pass returns without the call.
+func (g *fetchGate) pass(ctx context.Context, count int, get func() (bytes int)) {
 	if g == nil {
-		return get()
+		get()
+		return
 	}
 	charged := count * blockSize // in advance, or all waiting calls would leave together
-	if err := g.enter(ctx, charged); err != nil {
-		return nil, err
+	if g.enter(ctx, charged) != nil {
+		return
 	}
 	defer g.leave()
-	blocks, err := get()
-	for i := range blocks {
-		charged -= len(blocks[i].Data)
-	}
-	g.node.throttle.charge(chunkCost - charged)
+	g.node.throttle.charge(chunkCost + get() - charged)
 	g.ended.Store(int64(g.node.now()))
-	return blocks, err
 }

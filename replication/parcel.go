@@ -129,11 +129,10 @@ func unread(err error) bool { return errors.As(err, new(*badBlock)) || damaged(e
 
 // sendParcel asks which blocks the replica lacks, reads them, and sends them.
 func (s *resync) sendParcel(from origin, blocks []vol.BlockNo) (err error) {
-	if err := s.gate.enter(s.ctx, 0); err != nil {
+	if err := s.gate.enter(s.ctx, chunkCost); err != nil {
 		return err
 	}
 	defer s.gate.leave()
-	s.v.node.throttle.charge(chunkCost)
 	p := &parcel{s: s, origin: from, blocks: blocks, sc: wire.SyncChunk{Version: from.point}}
 	p.room = chunkRooms.Get().(*chunkRoom)
 	p.sc.Fingerprints = p.room.fps[:len(p.blocks)]
