@@ -82,6 +82,24 @@ func TestFullPeer(t *testing.T) {
 	}
 }
 
+// TestOnlyOwnerAdmits: the owner's store has to take a write that has a number. A replica's store may refuse it.
+func TestOnlyOwnerAdmits(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	var writes atomic.Int32
+	b.wrap = func(id NodeID, p Pool) Pool {
+		return meddled{Pool: p, append: func(op *lsfs.Op) {
+			if op.Kind == lsfs.OpWrite && op.Admitted == (id == 1) {
+				writes.Add(1)
+			}
+		}}
+	}
+	a, _ := b.pair(4 << 20)
+	if a.write(t, 0, pattern(1, blockSize)); writes.Load() != 2 {
+		t.Errorf("%d of two stores were told the truth", writes.Load())
+	}
+}
+
 // TestOverdrawnPeer: a full pool that lacks the blocks of a lost disk limits no writes, until it has them again.
 func TestOverdrawnPeer(t *testing.T) {
 	t.Parallel()

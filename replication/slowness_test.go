@@ -75,3 +75,24 @@ func TestSlowNodeStandsAside(t *testing.T) {
 	close(stop)
 	<-stopped
 }
+
+// TestSlowOwnerOverdrawnPeer: slow writes are better than refused ones, so the volume moves only when there is room.
+func TestSlowOwnerOverdrawnPeer(t *testing.T) {
+	t.Parallel()
+	b, pool := newBench(t), &keeping{}
+	b.wrapPool(2, func(p Pool) Pool { pool.Pool = p; return pool })
+	a, _ := b.pair(4 << 20)
+	pool.missing.Store(blockSize)
+	pool.full.Store(true)
+	eventually(t, "the owner hears of it", func() bool { return a.Overdrawn(2) })
+	a.deviceTakes(time.Millisecond)
+	a.deviceTakes(time.Second)
+	beacons := &(*a.peers.Load())[2].nonce
+	sent := beacons.Load()
+	eventually(t, "ticks pass", func() bool { return beacons.Load() > sent+5 })
+	if r := b.record(); r.Owner != 1 {
+		t.Fatalf("the record is %+v", r)
+	}
+	pool.full.Store(false)
+	b.inSync(2)
+}

@@ -142,7 +142,7 @@ func (v *Volume) tick(now Instant) {
 const spareMax = 15 * time.Second
 
 // spareOwner gives the volume to a replica on a node that is not slow, if this node is. The new owner
-// then strikes us from the in-sync set. Called with mu.
+// then strikes us from the in-sync set, so it must not be overdrawn: writes would fail. Called with mu.
 func (v *Volume) spareOwner(now Instant) {
 	n := v.node
 	if v.g.Role() != Active || v.gone != nil || v.leaving || v.g.Undecided() != nil || !n.paces.Slow() ||
@@ -150,7 +150,7 @@ func (v *Volume) spareOwner(now Instant) {
 		return
 	}
 	for _, f := range v.owner.followers {
-		if f.link == nil || !v.g.Record().Has(f.id) || n.peerSlow(f.id) {
+		if f.link == nil || !v.g.Record().Has(f.id) || n.peerSlow(f.id) || n.Overdrawn(f.id) {
 			continue
 		}
 		v.owner.spareAt = now.After(spareMax)
