@@ -23,24 +23,19 @@ const (
 	stewardSyncEvery = 10 * time.Second
 	// stewardMoves is how many replicas move at a time because of evacuations.
 	stewardMoves = 4
-	// Volumes go back to their nodes in balanceSteps steps at most, balancePace apart: a minute after the last node has
-	// returned, all are back.
-	balanceSteps = 10
-	balancePace  = 2 * time.Second
 	// clocksEvery is how often the steward compares clocks again that differ.
 	clocksEvery = time.Minute
 )
 
 // stewardState is what the steward's goroutine remembers while its node leads.
 type stewardState struct {
-	said    string            // the last problem that was logged: retries do not log it again
-	emptied map[string]bool   // nodes that were reported empty
-	picture map[string]string // of nodes and replicas, when they last changed
-	since   time.Time         // since when the picture is the same
-	synced  time.Time         // when the node last proved that it leads
+	said    string          // the last problem that was logged: retries do not log it again
+	emptied map[string]bool // nodes that were reported empty
+	synced  time.Time       // when the node last proved that it leads
 
-	away   absences
-	clocks clocks
+	away    absences
+	clocks  clocks
+	balance balanceState
 }
 
 // clocks is what the steward knows of the clocks of the nodes. It asks for them when the time of a deleted volume is
@@ -83,7 +78,7 @@ func (w *steward) look(ctx context.Context, serves bool) {
 	}
 	state := w.cluster.State() // a leader has each change first
 	trouble := errors.Join(w.finishMoves(ctx, state), st.away.look(ctx, w.find, state), w.evacuate(ctx, state, st),
-		w.balance(ctx, state, st), w.expire(ctx, state, st, time.Now()))
+		w.balance(ctx, state, &st.balance), w.expire(ctx, state, st, time.Now()))
 	said := ""
 	if trouble != nil {
 		said = trouble.Error()
@@ -240,96 +235,4 @@ func (w *steward) expire(ctx context.Context, state *cluster.State, st *stewardS
 		}
 	}
 	return errors.Join(trouble, st.clocks.doubt)
-}
-
-// balance moves volumes to the nodes that they belong to, when nodes and replicas have not changed for long enough.
-// Several move in one step, so that the last of hundreds does not wait long.
-func (w *steward) balance(ctx context.Context, state *cluster.State, st *stewardState) error {
-	picture := map[string]string{}
-	for _, x := range state.Nodes {
-		picture["node "+x.Name] = fmt.Sprint(x.Incarnation, x.Stays())
-	}
-	for _, v := range state.Volumes {
-		picture["volume "+v.Name] = fmt.Sprint(v.Record.InSync, v.Preferred)
-	}
-	after := status.BalanceWait(&state.Settings)
-	if !equalMaps(picture, st.picture) {
-		st.picture, st.since = picture, time.Now()
-	}
-	if state.Settings.BalanceOff || time.Since(st.since) < after {
-		return nil
-	}
-	for range balanceStep(state) {
-		id, to := nextBalance(state)
-		if id == 0 {
-			break
-		}
-		st.since = time.Now().Add(min(balancePace-after, 0))
-		if err := w.balanceOne(ctx, state, state.Volume(id), state.Node(to)); err != nil {
-			st.since = time.Now()
-			return err
-		}
-		var err error
-		if state, err = w.find.newest(ctx); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// balanceStep is how many volumes move in one step.
-func balanceStep(state *cluster.State) int {
-	return (len(state.Volumes) + balanceSteps - 1) / balanceSteps
-}
-
-func (w *steward) balanceOne(ctx context.Context, state *cluster.State, v *cluster.Volume, to *cluster.Node) error {
-	once, cancel := context.WithTimeout(ctx, moveMax)
-	defer cancel()
-	if err := w.mover.move(once, state, v, to, false); err != nil {
-		return fmt.Errorf("volume %s does not move to node %s: %w", v.Name, to.Name, err)
-	}
-	w.journal.report(slog.LevelInfo, "volume-balanced",
-		fmt.Sprintf("volume %s is owned by node %s again", v.Name, to.Name))
-	return nil
-}
-
-func equalMaps(a, b map[string]string) bool {
-	if len(a) != len(b) {
-		return false
-	}
-	for k, v := range a {
-		if w, ok := b[k]; !ok || w != v {
-			return false
-		}
-	}
-	return true
-}
-
-// nextBalance picks a volume that another node should own: its preferred node or, for a volume without one, the node
-// that owns fewer volumes, if the difference is two at least.
-func nextBalance(state *cluster.State) (vol.ID, replication.NodeID) {
-	may := func(v *cluster.Volume, to replication.NodeID) bool {
-		node := state.Node(to)
-		return !v.Record.Deleted && v.Record.Owner != 0 && v.Record.Owner != to && v.Record.Has(to) && node != nil &&
-			node.Stays()
-	}
-	for _, v := range state.Volumes {
-		if v.Preferred != 0 && may(v, v.Preferred) {
-			return v.ID, v.Preferred
-		}
-	}
-	owns := ownedBy(state)
-	best, gain := vol.ID(0), 1
-	var where replication.NodeID
-	for _, v := range state.Volumes {
-		if v.Preferred != 0 {
-			continue
-		}
-		for _, to := range v.Record.InSync {
-			if d := owns[v.Record.Owner] - owns[to]; may(v, to) && d > gain {
-				best, where, gain = v.ID, to, d
-			}
-		}
-	}
-	return best, where
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/twinsan/twinsan/server/cluster"
 	"github.com/twinsan/twinsan/server/setup"
 	"github.com/twinsan/twinsan/server/status"
-	"github.com/twinsan/twinsan/vol"
 )
 
 // trio is a lab of data nodes a, b and c.
@@ -528,48 +527,6 @@ func TestPromoteArriving(t *testing.T) {
 		v.Filling = cluster.RestoreFilling("nas", "b1") + stage
 		if why := unfit(v, b, true, old, false); !strings.Contains(why, "twinsan backup restore b1 --target nas") {
 			t.Errorf("%s: %q", v.Filling, why)
-		}
-	}
-}
-
-func TestNextBalance(t *testing.T) {
-	state := func(preferred ...replication.NodeID) *cluster.State {
-		s := &cluster.State{}
-		for id := range replication.NodeID(3) {
-			s.Nodes = append(s.Nodes, &cluster.Node{ID: id + 1, Role: cluster.RoleData})
-		}
-		for i, p := range preferred {
-			s.Volumes = append(s.Volumes, &cluster.Volume{ID: vol.ID(i + 1), Preferred: p,
-				Record: replication.Record{Owner: 1, InSync: []replication.NodeID{1, 2}}})
-		}
-		return s
-	}
-	for _, tt := range []struct {
-		what string
-		s    *cluster.State
-		f    func(*cluster.State)
-		id   vol.ID
-		to   replication.NodeID
-	}{
-		{"nothing", state(), nil, 0, 0},
-		{"at home", state(1, 1, 1), nil, 0, 0},
-		{"away", state(1, 2), nil, 2, 2},
-		{"home is not in sync", state(3), nil, 0, 0},
-		{"home is drained", state(2), func(s *cluster.State) { s.Nodes[1].Draining = true }, 0, 0},
-		{"home is in maintenance", state(2), func(s *cluster.State) {
-			s.Nodes[1].Mode = cluster.ModeMaintenance
-		}, 0, 0},
-		{"one without a home", state(0), nil, 0, 0},
-		{"two without a home", state(0, 0), nil, 1, 2},
-		{"two, and one owned there", state(0, 0, 0), func(s *cluster.State) { s.Volumes[2].Record.Owner = 2 }, 0, 0},
-		{"homes are not spread", state(1, 1, 1, 0), nil, 4, 2},
-		{"deleted", state(2), func(s *cluster.State) { s.Volumes[0].Record = replication.Record{Deleted: true} }, 0, 0},
-	} {
-		if tt.f != nil {
-			tt.f(tt.s)
-		}
-		if id, to := nextBalance(tt.s); id != tt.id || to != tt.to {
-			t.Errorf("%s: volume %d to node %d, want %d to %d", tt.what, id, to, tt.id, tt.to)
 		}
 	}
 }
