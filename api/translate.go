@@ -86,7 +86,7 @@ func poolMessage(p *status.Pool) *v1.Pool {
 		UsableBytes: p.Usable, KeptBytes: p.Kept, MappedBytes: p.Mapped, StoredBytes: p.Stored,
 		ReclaimBytes: p.Reclaim, SalvagedBytes: p.Salvaged, WriteAmplification: p.WriteAmplification,
 		Reduction: reductionMessage(&p.Reduction),
-		Refused:   p.Refused, RefusedAt: stamp(p.RefusedAt)}
+		Refused:   p.Refused, RefusedAt: stamp(p.RefusedAt), Overdrawn: p.Overdrawn}
 	for _, c := range p.Caches {
 		m.Caches = append(m.Caches, &v1.Cache{Tier: c.Tier, Path: c.Path, Bytes: c.Bytes, CapacityBytes: c.Capacity,
 			Hits: c.Hits, Misses: c.Misses,
@@ -103,7 +103,7 @@ func poolOf(p *v1.Pool) *status.Pool {
 		Usable: p.UsableBytes, Kept: p.KeptBytes, Mapped: p.MappedBytes, Stored: p.StoredBytes,
 		Reclaim: p.ReclaimBytes, Salvaged: p.SalvagedBytes, WriteAmplification: p.WriteAmplification,
 		Reduction: reductionOf(p.Reduction),
-		Refused:   p.Refused, RefusedAt: Time(p.RefusedAt)}
+		Refused:   p.Refused, RefusedAt: Time(p.RefusedAt), Overdrawn: p.Overdrawn}
 	for _, c := range p.Caches {
 		x.Caches = append(x.Caches, status.Cache{Tier: c.Tier, Path: c.Path, Bytes: c.Bytes, Capacity: c.CapacityBytes,
 			Hits: c.Hits, Misses: c.Misses,

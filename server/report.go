@@ -54,6 +54,7 @@ func (n *Node) Report(context.Context) (*status.Report, error) {
 	if parts == nil {
 		return r, nil
 	}
+	r.Pool.Overdrawn = parts.replication.Overdrawn(r.Node)
 	for _, s := range parts.target.Sessions() {
 		if s.Discovery {
 			continue // a discovery session uses no volume

@@ -1855,6 +1855,9 @@ type Pool struct {
 	// Operations refused for want of space since the node started, and when the last was noticed.
 	Refused   uint64                 `protobuf:"varint,11,opt,name=refused,proto3" json:"refused,omitempty"`
 	RefusedAt *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=refused_at,json=refusedAt,proto3" json:"refused_at,omitempty"`
+	// The node has come back with too little room for its copies. It gives its volumes away,
+	// and its copies become stale when they find no room.
+	Overdrawn bool `protobuf:"varint,13,opt,name=overdrawn,proto3" json:"overdrawn,omitempty"`
 	// Of the usable bytes, what is kept for reserved volumes beyond what they have.
 	KeptBytes uint64 `protobuf:"varint,90,opt,name=kept_bytes,json=keptBytes,proto3" json:"kept_bytes,omitempty"`
 	// The levels of the block cache, RAM first.
@@ -1977,6 +1980,13 @@ func (x *Pool) GetRefusedAt() *timestamppb.Timestamp {
 		return x.RefusedAt
 	}
 	return nil
+}
+
+func (x *Pool) GetOverdrawn() bool {
+	if x != nil {
+		return x.Overdrawn
+	}
+	return false
 }
 
 func (x *Pool) GetKeptBytes() uint64 {
@@ -2465,7 +2475,7 @@ const file_nodes_proto_rawDesc = "" +
 	"\x12management_address\x18+ \x01(\tR\x11managementAddress\x12'\n" +
 	"\x05scrub\x18< \x01(\v2\x11.twinsan.v1.ScrubR\x05scrub\x12$\n" +
 	"\x0edata_dir_bytes\x18= \x01(\x04R\fdataDirBytes\x12-\n" +
-	"\x13data_dir_free_bytes\x18> \x01(\x04R\x10dataDirFreeBytes\"\xc2\x04\n" +
+	"\x13data_dir_free_bytes\x18> \x01(\x04R\x10dataDirFreeBytes\"\xe0\x04\n" +
 	"\x04Pool\x12\x1d\n" +
 	"\n" +
 	"size_bytes\x18\x01 \x01(\x04R\tsizeBytes\x12\x1d\n" +
@@ -2483,7 +2493,8 @@ const file_nodes_proto_rawDesc = "" +
 	" \x01(\x04R\rsalvagedBytes\x12\x18\n" +
 	"\arefused\x18\v \x01(\x04R\arefused\x129\n" +
 	"\n" +
-	"refused_at\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\trefusedAt\x12\x1d\n" +
+	"refused_at\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\trefusedAt\x12\x1c\n" +
+	"\toverdrawn\x18\r \x01(\bR\toverdrawn\x12\x1d\n" +
 	"\n" +
 	"kept_bytes\x18Z \x01(\x04R\tkeptBytes\x12)\n" +
 	"\x06caches\x18\x14 \x03(\v2\x11.twinsan.v1.CacheR\x06caches\x123\n" +

@@ -119,6 +119,9 @@ func TestMerge(t *testing.T) {
 		}, Healthy, VolumeOnline, []string{"device-damages"}},
 		{"full pool", func(_ *Status, r map[replication.NodeID]reply) { r[2].Report.Pool.Live = 96 },
 			Degraded, VolumeOnline, []string{"pool-full"}},
+		{"overdrawn by reservations", func(_ *Status, r map[replication.NodeID]reply) {
+			r[2].Report.Pool.Overdrawn = true
+		}, Degraded, VolumeOnline, []string{"pool-full"}},
 		{"filling pool is an advice", func(_ *Status, r map[replication.NodeID]reply) { r[2].Report.Pool.Live = 85 },
 			Healthy, VolumeOnline, []string{"pool-filling"}},
 		{"what a salvage kept is no alarm", func(_ *Status, r map[replication.NodeID]reply) {

@@ -64,10 +64,14 @@ func poolProblems(n *Member) []Problem {
 		add(Degraded, "writes-refused",
 			fmt.Sprintf("node %s refuses writes for want of space, %d so far: a pool is full", n.Name, p.Refused),
 			"hosts whose writes were refused may have stopped using the volume", more+"; then look at the hosts")
-	case used >= 95 && n.Missing > 0:
-		add(Degraded, "pool-full", fmt.Sprintf("pool of node %s is %d %% full without its lost device", n.Name, used),
-			"its copies become stale when they find no room, and hosts go on with the other nodes",
-			fmt.Sprintf("add a disk: twinsan device add %s DISK --class capacity", n.Name))
+	case p.Overdrawn:
+		remedy := fmt.Sprintf("add a disk: twinsan device add %s DISK", n.Name)
+		if n.Missing > 0 {
+			remedy += " --class capacity"
+		}
+		add(Degraded, "pool-full", fmt.Sprintf("pool of node %s has too little room for its copies", n.Name),
+			"they become stale when they find no room; writes are refused only if no other node can take the volume",
+			remedy)
 	case used >= 95:
 		add(Degraded, "pool-full", fmt.Sprintf("pool of node %s is %d %% full", n.Name, used),
 			"writes that need new space are refused when it is full", more)

@@ -193,6 +193,8 @@ type Pool struct {
 	// last seen to rise; zero: never.
 	Refused   uint64
 	RefusedAt time.Time
+	// Overdrawn: the node has come back with too little room for its copies, and sets no limit for writes.
+	Overdrawn bool
 }
 
 // PurgeAt is the fill of a pool, in percent, from which deleted volumes make room.

@@ -56,6 +56,9 @@ func TestOverdrawn(t *testing.T) {
 	if text := r.refused("volume", "move", "demo", "--to", "b"); !strings.Contains(text, "device add b") {
 		t.Errorf("the refusal names no remedy: %s", text)
 	}
+	if text, _ := r.c.CLI(r.ctx, "status"); !strings.Contains(string(text), "node b has too little room") { // exit code 3
+		t.Errorf("status: %s", text)
+	}
 	fill("demo", 32*mib)
 
 	addDisk("b", "third.img")
