@@ -52,7 +52,7 @@ type scrubber struct {
 
 func (k *scrubber) init(c *Config, failure func() error, live func() int64) {
 	k.cond.L = &k.mu
-	k.wake, k.failure, k.live = make(chan struct{}, 1), failure, live
+	k.wake, k.failure, k.live = make(signal, 1), failure, live
 	k.interval, k.state, k.now = c.ScrubInterval, c.ScrubFrom, c.Now
 	k.retryAt = time.Now().Add(retryEvery)
 }
@@ -61,10 +61,7 @@ func (k *scrubber) start(fullSpeed bool) {
 	k.mu.Lock()
 	k.state.Stopped, k.asked, k.full = false, true, fullSpeed
 	k.mu.Unlock()
-	select {
-	case k.wake <- struct{}{}:
-	default:
-	}
+	k.wake.raise()
 }
 
 func (k *scrubber) stop() {
@@ -154,7 +151,10 @@ func (k *scrubber) loop(stop <-chan struct{}) {
 		if begin {
 			err := k.run(ctx)
 			k.mu.Lock()
-			k.running, k.full = false, false
+			k.running, k.full = false, k.full && k.asked
+			if k.asked {
+				k.wake.raise() // the pass has taken the first signal
+			}
 			k.cond.Broadcast()
 			k.mu.Unlock()
 			if err != nil && !errors.Is(err, context.Canceled) && k.failure() == nil {

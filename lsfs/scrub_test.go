@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/twinsan/twinsan/dedup"
@@ -363,6 +364,33 @@ func TestDeadIdentity(t *testing.T) {
 	mustEqual(t, s.Volume(1), want)
 	mustCheck(t, s)
 	mustClose(t, s)
+}
+
+// TestScrubKeepsSpeed: full speed holds for all that a start asks for, also during a pass or right after its stop.
+func TestScrubKeepsSpeed(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, 16<<20)
+		r.cfg.ScrubInterval = -1
+		s := r.start()
+		defer mustClose(t, s)
+		mustCreate(t, s, 1, 100)
+		c := newClient(t, s)
+		for i := range 100 {
+			c.must(c.write(1, vol.Seq(i+1), vol.BlockNo(i), noise(uint64(i))))
+		}
+		for _, stop := range []bool{false, true} {
+			s.StartScrub(false)
+			if time.Sleep(time.Millisecond); stop {
+				s.StopScrub()
+			}
+			asked := time.Now()
+			last := mustScrub(t, s)
+			if took := time.Since(asked); took > 20*time.Millisecond || last.Started.Before(asked) != stop {
+				t.Errorf("with a stop: %t: %+v after %v", stop, last, took)
+			}
+		}
+	})
 }
 
 // TestScrubWithoutDonor: a block without a donor is counted, named by volume and blocks, refused to readers, and healed

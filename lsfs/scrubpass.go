@@ -10,9 +10,9 @@ import (
 // speed of the pass requires.
 type scrubPass struct {
 	interval time.Duration
-	wake     chan struct{} // a pass was asked for, or full speed from now on
-	failure  func() error  // why the store has stopped
-	live     func() int64  // bytes that a pass reads
+	wake     signal       // a pass was asked for, or full speed from now on
+	failure  func() error // why the store has stopped
+	live     func() int64 // bytes that a pass reads
 	doubts   *doubts
 	retry    func(context.Context) // looks for copies of lost blocks
 	retryAt  time.Time             // when that is due next

@@ -140,7 +140,8 @@ func scrubCommand(a *app) *cobra.Command {
 		Use: "start [NODE]", Short: "Start a scrub now, or continue a stopped one", Args: oneNode,
 		Long: `Read everything that is in use on the devices of NODE or, if you name none, of every
 data node. Verify it by checksums, fingerprints and reference counts, and repair damage
-from the other nodes. The scrub runs in the background.`,
+from the other nodes. The scrub runs in the background. If one is running, it goes on at
+the new speed, and a whole one follows. To change only the speed, stop it first.`,
 		RunE: func(c *cobra.Command, args []string) error { return run(c, args, "start", full) },
 	}
 	start.Flags().BoolVar(&full, "full-speed", false,
