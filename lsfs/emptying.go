@@ -74,6 +74,9 @@ func (c *mover) finish(n uint32, why purpose) {
 		return
 	}
 	if err == nil {
+		if mean := c.look(n); c.misjudged(n, mean) && (why == toClean || why == toKeepUp) {
+			return
+		}
 		err = c.contents(n)
 	}
 	unread := c.from.failure() != nil
@@ -117,7 +120,6 @@ func (c *mover) read(n uint32) error {
 }
 
 func (c *mover) contents(n uint32) error {
-	c.look(n)
 	if err := c.records(n, c.record); err != nil {
 		return err
 	}

@@ -240,6 +240,21 @@ func (c *mover) worthPacking(n uint32) bool {
 	return int(c.segs.Bytes)/8 < bytes
 }
 
+// misjudgedLeast is the part of a segment by which its moveCost may be too low without a new choice.
+const misjudgedLeast = 1.0 / 32
+
+// misjudged records the mean length of a segment's blocks. It says whether they are so short that the segment was
+// chosen for room which cleaning does not free. That happens once to a segment: later choices know its cost.
+func (c *mover) misjudged(n uint32, meanBytes int) (yes bool) {
+	c.segs.Change(func() {
+		seg := c.segs.At(n)
+		guess := moveCost(seg, c.segs.Bytes)
+		seg.SetMeanBlock(meanBytes)
+		yes = max(usedMax, guess+misjudgedLeast) < moveCost(seg, c.segs.Bytes)
+	})
+	return yes
+}
+
 // lookahead lists the identities of a segment's blocks, in the order in which the mover asks for their entries. In a
 // large pool each entry is on another page that is not in RAM.
 type lookahead struct {
@@ -251,15 +266,20 @@ type lookahead struct {
 // lookaheadBlocks is for how many blocks the pages are read together: a small part of the fewest frames.
 const lookaheadBlocks = 128
 
-// look lists the identities of the segment that was read, except those with a grave.
-func (c *mover) look(n uint32) {
-	a := &c.ahead
+// look lists the identities of the segment that was read, except those with a grave. It returns the mean length of
+// all its blocks.
+func (c *mover) look(n uint32) (meanBytes int) {
+	a, blocks, bytes, last := &c.ahead, 0, 0, format.Addr(0)
 	*a = lookahead{list: a.list[:0]}
 	c.blocks(n, func(b BID, at format.Addr, length uint16, _ dedup.Encoding) {
 		if !c.from.graves.Of(at, length) {
 			a.list = append(a.list, b)
 		}
+		if blocks++; at != last { // the members of a group share their bytes
+			bytes, last = bytes+int(length), at
+		}
 	})
+	return bytes / max(blocks, 1)
 }
 
 // entry reads the entry of the segment's next block, and from time to time the pages for the following blocks.

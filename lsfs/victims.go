@@ -95,7 +95,7 @@ func (v *victims) scan(limit int, need, blocks bool, done uint64) {
 			continue
 		}
 		var score float64
-		switch used := v.moveCost(seg) / size; {
+		switch used := moveCost(seg, v.segs.Bytes); {
 		case need && used <= usedNeed:
 			score = 1 - used - float64(pageBytes(v.store.movedPages(int64(seg.Live()))))/size
 		case !need && used <= usedMax:
@@ -122,11 +122,16 @@ func (v *victims) yieldsRoom(n uint32) bool {
 	return d.InUse() && (v.spared == disks.ID{} || v.spared != d.ID)
 }
 
-// moveCost is the number of bytes that the live content of a segment takes at its new place. Each commit of pages has a
-// page for its header and one for parity, so moving a segment full of pages frees nothing.
-func (v *victims) moveCost(seg *disks.Segment) float64 {
-	together := float64(min(pagesPerCommit, v.segs.Bytes/format.PageSize-2))
-	return float64(seg.Live()) + float64(seg.Pages())*(together+2)/together
+// moveCost is the part of a segment of size bytes that its live content takes at the new place. Each commit of pages
+// has a page for its header and one for parity, and each block has an entry in a record. So moving a segment that is
+// full of pages or of short blocks frees nothing.
+func moveCost(seg *disks.Segment, size uint32) float64 {
+	together := float64(min(pagesPerCommit, size/format.PageSize-2))
+	blocks := float64(seg.Live())
+	if mean := seg.MeanBlock(); mean > 0 {
+		blocks += blocks / float64(mean) * format.MoveEntrySize
+	}
+	return (blocks + float64(seg.Pages())*(together+2)/together) / float64(size)
 }
 
 // bestVictims sorts a list, the best first, and cuts it to at most limit.

@@ -1,6 +1,7 @@
 package disks
 
 import (
+	"math"
 	"sync/atomic"
 
 	"github.com/twinsan/twinsan/lsfs/format"
@@ -41,6 +42,7 @@ type Segment struct {
 	pages    uint32 // bytes of pages that the newest checkpoint names
 	stream   uint8  // what wrote it; the store gives these numbers a meaning
 	emptying bool   // a mover has taken it
+	mean     uint16 // see MeanBlock
 	written  uint64 // mean age of its contents, as the sequence of a commit
 	cut      uint64 // number of the checkpoint at whose cut it entered quarantine
 	leaves   uint64 // once cleaned: number of the checkpoint that stores its pages elsewhere
@@ -59,6 +61,12 @@ func (seg *Segment) Pages() uint32 { return seg.pages }
 
 // Used is the number of bytes in use.
 func (seg *Segment) Used() uint32 { return seg.live + seg.pages }
+
+// MeanBlock is the mean number of bytes of the stored blocks, or 0 if nobody has measured it since the start.
+func (seg *Segment) MeanBlock() int { return int(seg.mean) }
+
+// SetMeanBlock sets the result of MeanBlock, until the segment is free.
+func (seg *Segment) SetMeanBlock(bytes int) { seg.mean = uint16(min(bytes, math.MaxUint16)) }
 
 // Written is the mean age of the contents, as the sequence of a commit.
 func (seg *Segment) Written() uint64 { return seg.written }

@@ -1,0 +1,68 @@
+package lsfs
+
+import (
+	"testing"
+
+	"github.com/twinsan/twinsan/dedup"
+	"github.com/twinsan/twinsan/lsfs/device/devicetest"
+	"github.com/twinsan/twinsan/tests/lab"
+	"github.com/twinsan/twinsan/vol"
+)
+
+// TestShortBlocksStay: blocks with a header and nothing else, as in a new file of a database, take less room than their
+// entries. The cleaner does not move them again and again, after a start neither, but does free their real garbage.
+func TestShortBlocksStay(t *testing.T) {
+	if lab.Race {
+		t.Skip("the detector slows it too much, and it has one client")
+	}
+	t.Parallel()
+	const segment, runs, run = 2 << 20, 2500, 64
+	r := &rig{tb: t, disks: map[string]*devicetest.Disk{}}
+	r.names = []string{r.addDisk(1, 200<<20)}
+	r.cfg = Config{Devices: r.names, Key: testKey, OpenDevice: r.open, ScrubInterval: -1}
+	err := Format(t.Context(), FormatConfig{Key: testKey, Devices: r.names, SegmentBytes: segment, OpenDevice: r.open})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := r.start()
+	defer func() { mustClose(t, s) }()
+	mustCreate(t, s, 1, runs*run)
+	c, data, rng := newClient(t, s), make([]byte, run*dedup.BlockSize), testRand(1)
+	for i := range runs {
+		for at := range run * 16 {
+			data[at/16*dedup.BlockSize+at%16] = byte(rng.Uint32())
+		}
+		c.must(c.write(1, vol.Seq(i+1), vol.BlockNo(i*run), data))
+	}
+	cleanToEnd(t, s)
+	mustClose(t, s)
+
+	s = r.start()
+	stored := s.segs.Data()
+	if moved := cleanToEnd(t, s); moved > stored/2 { // those of the segments that were open
+		t.Errorf("%d of %d bytes move after a start", moved, stored)
+	}
+	c = newClient(t, s)
+	for i := range runs {
+		c.must(&Op{Kind: OpUnmap, Volume: 1, ID: vol.OpID{Epoch: 1, Seq: vol.Seq(runs + i + 1)},
+			Start: vol.BlockNo(i * run), Count: run / 2})
+	}
+	if moved := cleanToEnd(t, s); moved < stored/4 {
+		t.Errorf("%d of %d bytes move when half of them are dead", moved, stored)
+	}
+}
+
+// cleanToEnd cleans until no segment is worth it, and returns the moved bytes.
+func cleanToEnd(t *testing.T, s *Store) int64 {
+	t.Helper()
+	k, before := &s.rooms().cleaner, s.stats.cleaner.bytes.Load()
+	for range 60 {
+		n, ok := k.victim(false)
+		if !ok {
+			return s.stats.cleaner.bytes.Load() - before
+		}
+		k.empty(n, toKeepUp)
+	}
+	t.Fatalf("the cleaning does not end: %+v", s.Room())
+	return 0
+}
