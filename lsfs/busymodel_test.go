@@ -69,6 +69,41 @@ func TestBusyDrain(t *testing.T) {
 	})
 }
 
+// TestSuccessorIsLost: a new disk dies while it replaces an old one. The old disk is used again, and can be replaced by
+// the next one.
+func TestSuccessorIsLost(t *testing.T) {
+	if lab.Race {
+		t.Skip("the detector slows it too much, and TestBusyModel has the same goroutines")
+	}
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const seed = 7 // of a pool with two flash disks and one capacity disk
+		p := newBusyPool(t, seed)
+		defer p.stop()
+		p.resume()
+		old := p.s.Devices()[2]
+		replace := func() disks.Info {
+			d, err := p.s.AddDevice(t.Context(), p.newDisk(old.Class, 128), disks.NewDisk{Class: old.Class, Replaces: old.ID})
+			p.allow(err)
+			return d
+		}
+		p.allow(p.s.DrainDevice(t.Context(), p.s.Devices()[0].ID))
+		time.Sleep(15 * time.Second)
+		p.halt()
+		time.Sleep(5 * time.Minute) // log and maps return to flash
+		successor := replace()
+		time.Sleep(500 * time.Millisecond)
+		p.cutPower()
+		p.startWithout(successor)
+		if d := p.s.Devices()[2]; d.ID != old.ID || d.State != disks.OK {
+			t.Fatalf("%+v, %+v", p.s.Devices(), p.s.Room())
+		}
+		replace()
+		p.resume()
+		p.finish()
+	})
+}
+
 // busyPool is a store under load.
 type busyPool struct {
 	*rig
@@ -103,7 +138,7 @@ func newBusyPool(t *testing.T, seed uint64) *busyPool {
 	c.portions = shipped
 	c.portions.amend, c.portions.stripe, c.portions.stripeSegments, c.portions.trials = 1, 4*format.PageSize, 32, 1
 	c.Event = func(e Event) {
-		if e.Code != "corrupt" {
+		if e.Code != "corrupt" && e.Code != "block-repaired" {
 			t.Log(time.Now().Format("04:05.0"), e.Code, e.Text)
 		}
 	}
@@ -203,7 +238,7 @@ func (p *busyPool) disturb() {
 		err = s.KeepDevice(ctx, d.ID)
 	case k == 5:
 		err = s.RemoveDevice(ctx, d.ID)
-	case k == 6 && !s.Scrub().Running:
+	case k == 6:
 		s.StartScrub(true)
 	case k == 7:
 		displace(s)

@@ -18,10 +18,11 @@ type cleaner struct {
 	shortage   *shortage
 	garbageMax int64 // percent of the pool
 
-	demote func() (more bool)   // keeps room for the log on flash, in turn with all other work
-	drain  func() (more bool)   // empties disks that leave; it is one of urgent too
-	urgent []func() (more bool) // other work for the mover, done while enough segments are free
-	timed  []func()             // work that is done at each tick
+	// Other work for the mover.
+	demote func() (more bool) // keeps room for the log on flash, in turn with all other work
+	drain  func() (more bool) // empties disks that leave
+	tier   func() (more bool) // moves blocks between flash and capacity, while no disk is drained
+	timed  []func()           // done at each tick
 
 	mu    sync.Mutex
 	halt  chan struct{}
@@ -79,11 +80,8 @@ func (c *cleaner) loop() {
 		if c.may() && c.demote() {
 			c.shortage.raise()
 		}
-		for _, f := range c.urgent {
-			if c.may() && f() {
-				c.shortage.raise()
-				break
-			}
+		if c.may() && c.drain() || c.may() && c.tier() {
+			c.shortage.raise()
 		}
 		if c.stopped() {
 			return
@@ -136,7 +134,7 @@ func (c *cleaner) step() bool {
 	} else {
 		c.full(false)
 	}
-	if l.free >= l.goal() {
+	if l.free >= l.goal() || c.stall.rests(c.segs.Data()) {
 		return false
 	}
 	coming := c.segs.Returning()
@@ -167,6 +165,7 @@ func (c *cleaner) step() bool {
 		return true
 	}
 	if c.stall.hopeless(c.store.reclaimable()) {
+		c.stall.rest(c.segs.Data())
 		c.full(true)
 		return false
 	}

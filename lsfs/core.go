@@ -447,8 +447,7 @@ func (c core) readIntoCache(rc *readContext, v *Volume, start uint64, count int)
 }
 
 func (c core) levels() levels {
-	return levels{free: c.segs.Free(), reserve: c.reserve(), span: c.span(), bytes: c.freeBytes(),
-		dirty: pageBytes(c.pg.DirtyPages() + c.ckpt.pages.Left()), spare: c.unused() - c.unwritten(),
+	return levels{free: c.segs.Free(), reserve: c.reserve(), span: c.span(), spare: c.unused() - c.unwritten(),
 		ops: c.stats.ops.Load()}
 }
 

@@ -12,11 +12,13 @@ type drainer struct {
 	disks *disks.Membership
 	segs  *disks.Segments
 	crew  *crew
+	full  bool // the pool refused writes at the last step
 }
 
 // drainStore is what draining needs of the store.
 type drainStore interface {
-	levels() levels
+	short() bool
+	refusing() bool
 	checkpoints() (cuts, done uint64)
 	checkpoint() error
 	turnTheLog() error
@@ -26,6 +28,10 @@ type drainStore interface {
 // step does the next piece of work for the first device where that is possible. It says whether there is more to do
 // at once.
 func (d *drainer) step() bool {
+	if full := d.core.refusing(); full != d.full {
+		d.full = full
+		d.tellFull()
+	}
 	for _, m := range d.segs.Disks() {
 		drains, lost := false, false
 		d.segs.Inspect(func() { drains, lost = m.Leaving(), m.Lost() })
@@ -36,6 +42,20 @@ func (d *drainer) step() bool {
 	return false
 }
 
+// tellFull reports that drains are stuck in a full pool, or that they are no longer.
+func (d *drainer) tellFull() {
+	why := ""
+	if d.full {
+		why = "the other devices are full, and writes fail: add a device, or end the drain: twinsan device keep"
+	}
+	for _, m := range d.segs.Disks() {
+		drains := false
+		if d.segs.Inspect(func() { drains = m.Leaving() && !m.Lost() }); drains {
+			d.disks.Stuck(m, why)
+		}
+	}
+}
+
 // from moves the contents of one segment of a device, or waits for a checkpoint.
 func (d *drainer) from(m *disks.Disk, lost bool) bool {
 	left := d.left(m)
@@ -43,9 +63,8 @@ func (d *drainer) from(m *disks.Disk, lost bool) bool {
 	case lost && left.bad > 0:
 		return false // the damaged blocks must be repaired first
 	case left.victim != format.NoSegment:
-		l := d.core.levels()
-		if l.bytes < left.live+l.dirty+4*int64(d.segs.Bytes) {
-			return false // the cleaner makes room first, and comes back
+		if d.core.short() {
+			return false // a drain frees nothing, so the reserve is left to the cleaner
 		}
 		d.crew.empty(left.victim, toKeepUp) // the disk may be dying
 		return true
@@ -75,7 +94,6 @@ func (d *drainer) from(m *disks.Disk, lost bool) bool {
 // drainLeft says what keeps a device from being empty.
 type drainLeft struct {
 	victim  uint32 // a segment to clean
-	live    int64  // live bytes of victim
 	log     bool   // the log writes to the device
 	cold    bool   // a cold stream does
 	pages   bool   // the stream of checkpoints does
@@ -99,7 +117,7 @@ func (d *drainer) left(m *disks.Disk) drainLeft {
 			l.bad++
 		case seg.Cleanable(done):
 			if l.victim == format.NoSegment {
-				l.victim, l.live = n, int64(seg.Used())
+				l.victim = n
 			}
 		default:
 			l.waiting++

@@ -2,6 +2,7 @@ package lsfs
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -98,24 +99,53 @@ type carelessTenant struct{ tenant }
 
 func (carelessTenant) Fits(int64, int64, string) error { return nil }
 
+// forceDrain begins the drain of the second disk without the room for it, as the first release does, and waits.
+func (p *crampedPool) forceDrain(t *testing.T) {
+	s := p.s
+	members := disks.NewMembership(s.segs, s.supers, carelessTenant{tenant{&s.room, s}}, s.news.ofDisks(), nil, nil)
+	if err := members.Drain(t.Context(), s.Devices()[1].ID); err != nil && s.Failure() == nil {
+		t.Fatal(err)
+	}
+	time.Sleep(10 * time.Second)
+}
+
 // TestStartEndsCrampedDrain: a pool opens and works although its superblocks have a drain that leaves no free segment.
+// In the first case the store has stopped, perhaps before the drain was recorded.
 func TestStartEndsCrampedDrain(t *testing.T) {
 	oneClient(t)
 	t.Parallel()
+	for _, free := range []int64{0, 2} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newCrampedPool(t, free)
+			p.forceDrain(t)
+			r := p.r.crash(devicetest.CrashOptions{})
+			_ = p.s.Close() // it may find no room
+			var told heard
+			r.cfg.Event = told.hear
+			p.client = newClient(t, r.start())
+			if d := p.s.Devices()[1]; d.State != disks.OK || free > 0 && len(told.of("device-drain-stuck")) != 1 {
+				t.Errorf("%d free: %+v, events %q", free, d, told.of(""))
+			}
+			p.mustDrain(t)
+		})
+	}
+}
+
+// TestFullPoolRests: a pool in which the cleaner cannot work spares its disks, and names a remedy that helps.
+func TestFullPoolRests(t *testing.T) {
+	oneClient(t)
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		p := newCrampedPool(t, 2)
-		s := p.s
-		members := disks.NewMembership(s.segs, s.supers, carelessTenant{tenant{&s.room, s}}, s.news.ofDisks(), nil, nil)
-		if err := members.Drain(t.Context(), s.Devices()[1].ID); err != nil {
-			t.Fatal(err)
+		p := newCrampedPool(t, 6)
+		p.forceDrain(t)
+		before, _ := p.s.ckpt.numbers()
+		time.Sleep(time.Minute)
+		d := p.s.Devices()[1]
+		if after, _ := p.s.ckpt.numbers(); after > before+10*60 || !strings.Contains(d.Stuck, "device keep") {
+			t.Errorf("%d checkpoints in a minute, %+v", after-before, d)
 		}
-		r := p.r.crash(devicetest.CrashOptions{})
-		_ = s.Close() // it may find no room
-		var told heard
-		r.cfg.Event = told.hear
-		p.client = newClient(t, r.start())
-		if d := p.s.Devices()[1]; d.State != disks.OK || len(told.of("device-drain-stuck")) != 1 {
-			t.Errorf("%+v, events %q", d, told.of(""))
+		if err := p.s.KeepDevice(t.Context(), d.ID); err != nil {
+			t.Error(err)
 		}
 		p.mustDrain(t)
 	})

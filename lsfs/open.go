@@ -26,7 +26,7 @@ func Open(ctx context.Context, c Config) (*Store, error) {
 		s.news.Info("superblocks written anew", "copies", healed)
 	}
 	s.segs.Change(s.segs.BeginDrains)
-	endCrampedDrains(s.segs, s.members, s.news)
+	tenant{&s.room, s}.endCrampedDrains(s.members, s.news)
 	if err := s.members.Persist(); err != nil {
 		s.free()
 		return nil, fmt.Errorf("open pool %x: record its devices: %w", s.id, err)

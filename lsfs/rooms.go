@@ -120,7 +120,7 @@ func (r *rooms) furnishCleaner(s *Store, c *Config) {
 	t := &r.tiers
 	t.core, t.segs, t.heat, t.crew, t.span = inside, s.segs, &s.heat, &k.crew, &s.flashSpan
 	r.drainer = drainer{core: inside, disks: s.members, segs: s.segs, crew: &k.crew}
-	k.demote, k.drain, k.urgent = t.demote, r.drainer.step, []func() bool{r.drainer.step, t.step}
+	k.demote, k.drain, k.tier = t.demote, r.drainer.step, t.step
 	k.timed = []func(){inside.salvageStep, t.cool, func() { cold.step(k.may) }}
 }
 
@@ -181,7 +181,8 @@ func (s *Store) SetDonor(d Donor, spots DonorSpots) {
 }
 
 // StartScrub begins a pass now, or continues an interrupted one. With fullSpeed the pass takes all the device time
-// that it can get. StartScrub does not wait.
+// that it can get. A running pass takes on that speed, and a whole one follows: damage may be newer than its progress.
+// StartScrub does not wait.
 func (s *Store) StartScrub(fullSpeed bool) { s.rooms().scrub.start(fullSpeed) }
 
 // StopScrub interrupts the pass; StartScrub continues it. Until then no pass begins by itself. StopScrub does not

@@ -1,6 +1,9 @@
 package lsfs
 
-import "math"
+import (
+	"math"
+	"time"
+)
 
 // stall follows the cleaner's work while operations wait for room, and decides when the pool is full. The cleaner works
 // in rounds then: it empties some segments, and waits for a checkpoint.
@@ -10,6 +13,10 @@ type stall struct {
 	fails   int   // rounds since best was reached, weighted (see roundsMax)
 	cleaned int   // segments in this round
 	idle    int   // rounds since the last one that emptied a segment
+
+	// Of a rest.
+	until time.Time
+	data  int64 // Segments.Data at its beginning
 }
 
 const (
@@ -20,6 +27,9 @@ const (
 	// roundSegments ends a round. Without it the cleaner of a full pool could move data for ever while operations
 	// wait.
 	roundSegments = 64
+	// fullRest is the pause between rounds in a full pool while nothing is freed. Each checkpoint wakes the cleaner, so
+	// it would write them as fast as the disks allow.
+	fullRest = time.Second
 )
 
 // begin forgets earlier rounds: operations got through, and may have used up the space that these freed. The levels
@@ -53,3 +63,8 @@ func (s *stall) hopeless(reclaimable bool) bool {
 	}
 	return s.fails >= roundsMax*roundsPatient
 }
+
+// rest begins the pause after a hopeless round. An operation ends it early, and so does a change of the pool's data.
+func (s *stall) rest(data int64) { s.until, s.data = time.Now().Add(fullRest), data }
+
+func (s *stall) rests(data int64) bool { return data == s.data && time.Now().Before(s.until) }

@@ -115,8 +115,6 @@ type levels struct {
 	free    int32 // segments
 	reserve int32 // segments that operations must leave free
 	span    int32 // segments above the reserve; when fewer are free, operations are throttled
-	bytes   int64 // that can be appended before the last free segment is full
-	dirty   int64 // that writing the dirty pages takes
 	spare   int64 // of free segments, minus what the next checkpoints write
 	ops     int64 // operations since the store was opened
 }

@@ -48,12 +48,6 @@ func (t *Segments) Returning() (n int32) {
 	return n
 }
 
-// LiveOf counts the bytes of blocks on one disk. It takes the lock itself.
-func (t *Segments) LiveOf(d *Disk) (live int64) {
-	t.Inspect(func() { live = d.census.Live })
-	return live
-}
-
 // update runs a change of a segment's state or bytes in use, and tells census and ledger. Code that changes these
 // fields in another way calls recount afterwards.
 func (t *Segments) update(n uint32, change func()) {
