@@ -30,6 +30,7 @@ func TestLifeOfASegment(t *testing.T) {
 	s.AddPages(n, format.PageSize)
 	is(SegmentOpen, 1)
 	s.Seal(n, 77)
+	seg.SetMeanBlock(25)
 	if !seg.Cleanable(0) || seg.Returning() || s.Data() != 100 || s.Live() != 100+format.PageSize || seg.Written() != 77 {
 		t.Fatalf("%+v", seg)
 	}
@@ -67,6 +68,9 @@ func TestLifeOfASegment(t *testing.T) {
 	}
 	if halted = false; end(3) != 1 {
 		t.Error("not free")
+	}
+	if seg.MeanBlock() != 0 {
+		t.Error("the next content is judged by the blocks of the last")
 	}
 	is(SegmentFree, 0)
 }
