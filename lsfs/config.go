@@ -71,8 +71,9 @@ type Config struct {
 	// with their size before reduction. Default 1 GiB. The stored log is also bounded by a sixteenth of the pool, at
 	// least two segments.
 	CheckpointBytes int64
-	// CheckpointInterval is how often a checkpoint is written if something changed. Default 30 s. Under load it may be
-	// ten times as long, until CheckpointBytes or the number of changed pages asks for one.
+	// CheckpointInterval is how often a checkpoint is written if something changed. Default 30 s. Under load, and in
+	// a large pool, it may be ten times as long, until CheckpointBytes or the number of changed pages asks for
+	// one.
 	CheckpointInterval time.Duration
 	// FlushInterval is how long a relaxed operation may wait for its flush. Default
 	// 200 ms, 1 ms to 10 s.
