@@ -25,6 +25,7 @@ type balanceState struct {
 	picture map[string]string  // of nodes and replicas, when they last changed
 	since   time.Time          // since when the picture is the same
 	failed  map[direction]bool // moves in these directions wait until all others are done
+	tried   map[vol.ID]bool    // the volumes of those moves; they wait until each other volume was tried
 }
 
 // direction names the nodes of a move.
@@ -42,7 +43,8 @@ func (w *steward) balance(ctx context.Context, state *cluster.State, st *balance
 	}
 	after := status.BalanceWait(&state.Settings)
 	if !maps.Equal(picture, st.picture) {
-		*st = balanceState{picture: picture, since: time.Now(), failed: map[direction]bool{}}
+		*st = balanceState{picture: picture, since: time.Now(), failed: map[direction]bool{},
+			tried: map[vol.ID]bool{}}
 	}
 	if state.Settings.BalanceOff || time.Since(st.since) < after {
 		return nil
@@ -50,13 +52,16 @@ func (w *steward) balance(ctx context.Context, state *cluster.State, st *balance
 	for range balanceStep(state) {
 		id, to := st.next(state)
 		if id == 0 {
+			if len(st.failed) == 0 {
+				clear(st.tried)
+			}
 			clear(st.failed)
 			break
 		}
 		st.since = time.Now().Add(min(balancePace-after, 0))
 		if err := w.balanceOne(ctx, state, state.Volume(id), state.Node(to)); err != nil {
 			st.since = time.Now()
-			st.failed[direction{state.Volume(id).Record.Owner, to}] = true
+			st.failed[direction{state.Volume(id).Record.Owner, to}], st.tried[id] = true, true
 			return err
 		}
 		var err error
@@ -89,7 +94,7 @@ func (st *balanceState) next(state *cluster.State) (vol.ID, replication.NodeID) 
 	may := func(v *cluster.Volume, to replication.NodeID) bool {
 		node := state.Node(to)
 		return !v.Record.Deleted && v.Record.Owner != 0 && v.Record.Owner != to && v.Record.Has(to) && node != nil &&
-			node.Stays() && !st.failed[direction{v.Record.Owner, to}]
+			node.Stays() && !st.failed[direction{v.Record.Owner, to}] && !st.tried[v.ID]
 	}
 	for _, v := range state.Volumes {
 		if v.Preferred != 0 && may(v, v.Preferred) {

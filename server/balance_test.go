@@ -88,18 +88,19 @@ func TestSpreadWithinAMinute(t *testing.T) {
 	}
 }
 
-// refusingMover notes the nodes that it is asked to move volumes to.
+// refusingMover notes the volumes that it is asked to move.
 type refusingMover struct {
 	ownerMover
-	asked []replication.NodeID
+	asked []vol.ID
 }
 
-func (m *refusingMover) move(_ context.Context, _ *cluster.State, _ *cluster.Volume, to *cluster.Node, _ bool) error {
-	m.asked = append(m.asked, to.ID)
+func (m *refusingMover) move(_ context.Context, _ *cluster.State, v *cluster.Volume, _ *cluster.Node, _ bool) error {
+	m.asked = append(m.asked, v.ID)
 	return ErrRefused
 }
 
-// TestBalanceAfterRefusal: a node that takes no volumes does not hold up the moves to another, and is asked again later.
+// TestBalanceAfterRefusal: a node that takes no volumes does not hold up the moves to another. Nor does a volume
+// that cannot move hold up the others. All are tried again later.
 func TestBalanceAfterRefusal(t *testing.T) {
 	s, m := &cluster.State{}, &refusingMover{}
 	for i, home := range []replication.NodeID{2, 2, 3} {
@@ -108,11 +109,11 @@ func TestBalanceAfterRefusal(t *testing.T) {
 			Record: replication.Record{Owner: 1, InSync: []replication.NodeID{1, 2, 3}}})
 	}
 	w, st := &steward{mover: m}, &balanceState{}
-	for range 5 {
+	for range 8 {
 		_ = w.balance(t.Context(), s, st) // the refusals
 		st.since = time.Time{}
 	}
-	if want := []replication.NodeID{2, 3, 2}; !slices.Equal(m.asked, want) {
-		t.Errorf("asked nodes %v, want %v", m.asked, want)
+	if want := []vol.ID{1, 3, 2, 1}; !slices.Equal(m.asked, want) {
+		t.Errorf("tried volumes %v, want %v", m.asked, want)
 	}
 }
