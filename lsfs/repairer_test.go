@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/twinsan/twinsan/dedup"
@@ -84,4 +85,26 @@ func TestRepairBesideUnreadableIdentities(t *testing.T) {
 	if err != nil || n != format.EntriesPerPage {
 		t.Errorf("%d blocks were replaced: %v", n, err)
 	}
+}
+
+// indebtedStore takes all copies, and asks for a millisecond for each byte on behalf of the cleaner.
+type indebtedStore struct{ repairStore }
+
+func (indebtedStore) replaceDamaged(...intactCopy) error { return nil }
+func (indebtedStore) flashDebt(int64) time.Duration      { return 0 }
+func (indebtedStore) cleanerDebt(n int64) time.Duration  { return time.Duration(n) * time.Millisecond }
+
+// TestRepairsWaitForCleaner: repairs are throttled as hosts are, but never stand still.
+func TestRepairsWaitForCleaner(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		k := &repairer{core: indebtedStore{}}
+		for bytes, want := range map[int]time.Duration{50: 50 * time.Millisecond, dedup.BlockSize: cleanTick} {
+			began := time.Now()
+			k.store([]*repair{{copy: dedup.Block{Data: make([]byte, bytes)}}})
+			if took := time.Since(began); took != want {
+				t.Errorf("%d bytes wait for %v, want %v", bytes, took, want)
+			}
+		}
+	})
 }

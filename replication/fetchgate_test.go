@@ -134,6 +134,9 @@ func TestShortFetchesKeepRate(t *testing.T) {
 			if took < 2500*time.Millisecond || took > 4*time.Second {
 				t.Errorf("3 MiB take %v %s, with 1 MiB/s", took, how)
 			}
+			if took = p.fetch(c.Intact, 12); took < 2500*time.Millisecond {
+				t.Errorf("3 MiB take %v %s, in 12 calls at once", took, how)
+			}
 			p.misplace()
 		}
 	})
