@@ -110,9 +110,7 @@ func (h *busyHost) choose(c *client, n int) (*Op, func()) {
 	}
 	op := c.write(h.id, 0, vol.BlockNo(start), data)
 	if op.Admitted = v.Admit(op.Start, op.Blocks); !op.Admitted {
-		for _, b := range slices.DeleteFunc(op.Pinned, func(b BID) bool { return b == 0 }) {
-			c.s.Unpin(b)
-		}
+		c.unpin(op)
 		return nil, nil
 	}
 	for i := range numbers {

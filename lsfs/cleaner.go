@@ -21,7 +21,7 @@ type cleaner struct {
 	// Other work for the mover.
 	demote func() (more bool) // keeps room for the log on flash, in turn with all other work
 	drain  func() (more bool) // empties disks that leave
-	tier   func() (more bool) // moves blocks between flash and capacity, while no disk is drained
+	tier   func() (more bool) // brings blocks back to flash, while drain has nothing to do
 	timed  []func()           // done at each tick
 
 	mu    sync.Mutex

@@ -32,14 +32,23 @@ func (d *drainer) step() bool {
 		d.full = full
 		d.tellFull()
 	}
-	for _, m := range d.segs.Disks() {
-		drains, lost := false, false
-		d.segs.Inspect(func() { drains, lost = m.Leaving(), m.Lost() })
-		if drains && d.core.Failure() == nil && d.from(m, lost) {
+	for m, lost := range d.leaving {
+		if d.core.Failure() == nil && d.from(m, lost) {
 			return true
 		}
 	}
 	return false
+}
+
+// leaving yields the devices that have to be emptied.
+func (d *drainer) leaving(yield func(m *disks.Disk, lost bool) bool) {
+	for _, m := range d.segs.Disks() {
+		leaves, lost := false, false
+		d.segs.Inspect(func() { leaves, lost = m.Leaving(), m.Lost() })
+		if leaves && !yield(m, lost) {
+			return
+		}
+	}
 }
 
 // tellFull reports that drains are stuck in a full pool, or that they are no longer.
@@ -48,9 +57,8 @@ func (d *drainer) tellFull() {
 	if d.full {
 		why = "the other devices are full, and writes fail: add a device, or end the drain: twinsan device keep"
 	}
-	for _, m := range d.segs.Disks() {
-		drains := false
-		if d.segs.Inspect(func() { drains = m.Leaving() && !m.Lost() }); drains {
+	for m, lost := range d.leaving {
+		if !lost {
 			d.disks.Stuck(m, why)
 		}
 	}
@@ -66,7 +74,7 @@ func (d *drainer) from(m *disks.Disk, lost bool) bool {
 		if d.core.short() {
 			return false // a drain frees nothing, so the reserve is left to the cleaner
 		}
-		d.crew.empty(left.victim, toKeepUp) // the disk may be dying
+		d.crew.empty(left.victim, toDrain)
 		return true
 	case left.log:
 		return d.core.turnTheLog() == nil && d.core.checkpoint() == nil

@@ -32,7 +32,7 @@ func routeOf(segs *disks.Segments, n uint32, why purpose, l levels) (r route) {
 	from := segs.At(n).Stream()
 	r.capacity = why == toDemote || why == toMakeWay ||
 		segs.ActiveOf(disks.Flash) > 0 && segs.ClassOf(n) == disks.Capacity
-	r.squeeze = !l.low() && why != toKeepUp && why != toMakeWay && (why == toPack || from >= streamCold || r.capacity)
+	r.squeeze = !l.low() && !why.hurried() && (why == toPack || from >= streamCold || r.capacity)
 	r.unpacked = from < streamPacked
 	return r
 }
@@ -74,7 +74,7 @@ func (c *mover) finish(n uint32, why purpose) {
 		return
 	}
 	if err == nil {
-		if mean := c.look(n); c.misjudged(n, mean) && (why == toClean || why == toKeepUp) {
+		if mean := c.look(n); why.forRoom() && c.misjudged(n, mean) {
 			return
 		}
 		err = c.contents(n)

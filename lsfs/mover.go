@@ -81,11 +81,18 @@ type purpose uint8
 
 const (
 	toClean   purpose = iota // for the room
-	toKeepUp                 // for the room, while hosts are busy or for a drain: blocks keep their form
+	toKeepUp                 // for the room, while hosts are busy: blocks keep their form
+	toDrain                  // because its disk leaves, and may be dying: blocks keep their form
 	toPack                   // to compress its blocks anew, whatever stream they come from
 	toDemote                 // to move its blocks to capacity
 	toMakeWay                // the same, while the log runs out of flash or beside a drain: blocks keep their form
 )
+
+// hurried says whether there is no time to compress blocks anew.
+func (p purpose) hurried() bool { return p == toKeepUp || p == toDrain || p == toMakeWay }
+
+// forRoom says whether the segment may stay if emptying it frees nothing.
+func (p purpose) forRoom() bool { return p == toClean || p == toKeepUp }
 
 // smallPool is the number of segments below which moved blocks are not kept apart by how often they were moved.
 const smallPool = 128
@@ -266,7 +273,7 @@ func (c *mover) streamFor(from uint8, capacity, short bool, why purpose) *outlet
 		return &c.out[streamPacked-streamCold]
 	case from < streamCold || from == streamCapacity || c.segs.Count() < smallPool:
 		return &c.out[0]
-	case why == toKeepUp && from < streamPacked:
+	case why.hurried() && from < streamPacked:
 		return &c.out[streamPacked-1-streamCold] // they are packed when they have become cold
 	}
 	return &c.out[min(int(from)-streamCold+1, coldStreams-1)]

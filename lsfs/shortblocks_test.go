@@ -1,20 +1,19 @@
 package lsfs
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
-	"github.com/twinsan/twinsan/tests/lab"
+	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/vol"
 )
 
 // TestShortBlocksStay: blocks with a header and nothing else, as in a new file of a database, take less room than their
 // entries. The cleaner does not move them again and again, after a start neither, but does free their real garbage.
 func TestShortBlocksStay(t *testing.T) {
-	if lab.Race {
-		t.Skip("the detector slows it too much, and it has one client")
-	}
+	oneClient(t)
 	t.Parallel()
 	const segment, runs, run = 2 << 20, 2500, 64
 	r := &rig{tb: t, disks: map[string]*devicetest.Disk{}}
@@ -39,6 +38,10 @@ func TestShortBlocksStay(t *testing.T) {
 
 	s = r.start()
 	stored := s.segs.Data()
+	first := withBlocks(s, disks.Flash)[0]
+	if s.rooms().cleaner.empty(first, toDrain); slices.Contains(withBlocks(s, disks.Flash), first) {
+		t.Error("a drain has to read a segment again")
+	}
 	if moved := cleanToEnd(t, s); moved > stored/2 { // those of the segments that were open
 		t.Errorf("%d of %d bytes move after a start", moved, stored)
 	}
@@ -49,6 +52,26 @@ func TestShortBlocksStay(t *testing.T) {
 	}
 	if moved := cleanToEnd(t, s); moved < stored/4 {
 		t.Errorf("%d of %d bytes move when half of them are dead", moved, stored)
+	}
+}
+
+// TestMeanOfGroups: the members of a group share its bytes. Else the cleaner would overlook their entries.
+func TestMeanOfGroups(t *testing.T) {
+	oneClient(t)
+	t.Parallel()
+	const blocks = 600
+	_, s := groupRig(t, blocks, 64<<20)
+	defer mustClose(t, s)
+	k, want := &s.rooms().cleaner, int(s.segs.Data()/blocks)
+	k.turn.Lock()
+	defer k.turn.Unlock()
+	for _, n := range withBlocks(s, disks.Flash) {
+		if err := k.read(n); err != nil {
+			t.Fatal(err)
+		}
+		if mean := k.look(n); mean < want/2 || 2*want < mean {
+			t.Errorf("blocks of segment %d have %d bytes, want about %d", n, mean, want)
+		}
 	}
 }
 

@@ -165,13 +165,18 @@ func (c *client) do(op *Op) error {
 	c.s.Kick()
 	err := <-done
 	if err != nil {
-		for _, b := range op.Pinned {
-			if b != 0 {
-				c.s.Unpin(b)
-			}
-		}
+		c.unpin(op)
 	}
 	return err
+}
+
+// unpin releases the duplicates of an operation that the store has not taken.
+func (c *client) unpin(op *Op) {
+	for _, b := range op.Pinned {
+		if b != 0 {
+			c.s.Unpin(b)
+		}
+	}
 }
 
 func (c *client) must(op *Op) {

@@ -1,7 +1,6 @@
 package disks
 
 import (
-	"math"
 	"sync/atomic"
 
 	"github.com/twinsan/twinsan/lsfs/format"
@@ -66,7 +65,7 @@ func (seg *Segment) Used() uint32 { return seg.live + seg.pages }
 func (seg *Segment) MeanBlock() int { return int(seg.mean) }
 
 // SetMeanBlock sets the result of MeanBlock, until the segment is free.
-func (seg *Segment) SetMeanBlock(bytes int) { seg.mean = uint16(min(bytes, math.MaxUint16)) }
+func (seg *Segment) SetMeanBlock(bytes int) { seg.mean = uint16(bytes) }
 
 // Written is the mean age of the contents, as the sequence of a commit.
 func (seg *Segment) Written() uint64 { return seg.written }
