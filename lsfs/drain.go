@@ -12,7 +12,9 @@ type drainer struct {
 	disks *disks.Membership
 	segs  *disks.Segments
 	crew  *crew
-	full  bool // the pool refused writes at the last step
+
+	full  bool                // the pool refused writes at the last step
+	found map[disks.ID]uint32 // the segment at which the last search ended
 }
 
 // drainStore is what draining needs of the store.
@@ -66,7 +68,7 @@ func (d *drainer) tellFull() {
 
 // from moves the contents of one segment of a device, or waits for a checkpoint.
 func (d *drainer) from(m *disks.Disk, lost bool) bool {
-	left := d.left(m)
+	left := d.left(m, lost)
 	switch {
 	case lost && left.bad > 0:
 		return false // the damaged blocks must be repaired first
@@ -109,10 +111,12 @@ type drainLeft struct {
 	bad     int    // segments that cannot be cleaned
 }
 
-func (d *drainer) left(m *disks.Disk) drainLeft {
+// left searches a device for work. A large one has millions of segments, so the search goes on where it ended, and only
+// up to the first victim. On a lost device it ends at the first bad segment. The other results are incomplete then.
+func (d *drainer) left(m *disks.Disk, lost bool) drainLeft {
 	_, done := d.core.checkpoints()
 	l := drainLeft{victim: format.NoSegment}
-	for n, seg := range d.segs.ScanDisk(m) {
+	for n, seg := range d.segs.ScanRound(m, d.found[m.ID]) {
 		switch {
 		case seg.State() == disks.SegmentFree:
 		case seg.State() == disks.SegmentOpen && seg.Stream() == streamPages:
@@ -124,11 +128,13 @@ func (d *drainer) left(m *disks.Disk) drainLeft {
 		case seg.State() == disks.SegmentSealed && seg.Used() > 0 && seg.Bad():
 			l.bad++
 		case seg.Cleanable(done):
-			if l.victim == format.NoSegment {
-				l.victim = n
-			}
+			l.victim = min(l.victim, n)
 		default:
 			l.waiting++
+		}
+		if lost && l.bad > 0 || !lost && l.victim == n {
+			d.found[m.ID] = n
+			break
 		}
 	}
 	return l

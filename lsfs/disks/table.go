@@ -272,6 +272,18 @@ func (t *Segments) Scan() iter.Seq2[uint32, *Segment] { return t.scan(0, format.
 // ScanDisk is Scan for the segments of one disk.
 func (t *Segments) ScanDisk(d *Disk) iter.Seq2[uint32, *Segment] { return t.scan(d.First, d.End()) }
 
+// ScanRound is ScanDisk, but the segments before from come last.
+func (t *Segments) ScanRound(d *Disk, from uint32) iter.Seq2[uint32, *Segment] {
+	return func(yield func(uint32, *Segment) bool) {
+		for n, seg := range t.scan(max(from, d.First), d.End()) {
+			if !yield(n, seg) {
+				return
+			}
+		}
+		t.scan(d.First, from)(yield)
+	}
+}
+
 func (t *Segments) scan(low, end uint32) iter.Seq2[uint32, *Segment] {
 	return func(yield func(uint32, *Segment) bool) {
 		for n, more := low, true; more; {

@@ -1,0 +1,35 @@
+package lsfs
+
+import (
+	"testing"
+
+	"github.com/twinsan/twinsan/lsfs/disks"
+	"github.com/twinsan/twinsan/vol"
+)
+
+// TestDrainSearch: a drain does not look at the whole disk for each segment, and still misses none.
+func TestDrainSearch(t *testing.T) {
+	oneClient(t)
+	t.Parallel()
+	const blocks = 600
+	s := newRig(t, 1, 64<<20).start()
+	defer mustClose(t, s)
+	mustCreate(t, s, 1, blocks)
+	fillNoise(newClient(t, s), new(vol.Seq), blocks, 1)
+	m, list := s.segs.Disks()[0], withBlocks(s, disks.Flash)
+	d := &drainer{core: core{s}, segs: s.segs, found: map[disks.ID]uint32{}}
+	for _, n := range list {
+		if l := d.left(m, false); l.victim != n || l.waiting > 1 || l.log {
+			t.Fatalf("the search for segment %d meets %+v", n, l)
+		}
+		s.segs.Change(func() { s.segs.At(n).SetEmptying(true) })
+	}
+	s.segs.Change(func() { s.segs.At(list[0]).SetEmptying(false) })
+	if l := d.left(m, false); l.victim != list[0] {
+		t.Errorf("an earlier segment is missed: %+v", l)
+	}
+	s.segs.Change(func() { s.segs.At(list[1]).GiveUp(false) })
+	if l := d.left(m, true); l.bad != 1 || l.waiting > 0 {
+		t.Errorf("the search on a lost disk meets %+v", l)
+	}
+}
