@@ -23,5 +23,5 @@ func (pg *Pager) FrameBytes() int64 { return int64(len(pg.slabs)) * slabBytes }
 
 // TableBytes is the RAM of the page directory.
 func (pg *Pager) TableBytes() int64 {
-	return int64(len(pg.table.parts))*perPart*EntryBytes + pg.families.bytes()
+	return int64(len(pg.states))*perPart*EntryBytes + pg.families.bytes()
 }

@@ -18,11 +18,20 @@ const cellsPerFrame = format.PageSize / int(unsafe.Sizeof(cell{}))
 // cells keeps cells in frames, in a row without gaps. Removing a cell moves the last cell into its place.
 type cells struct {
 	frames *frames
-	row    []uint32          // frames
-	places map[uint32]uint32 // by page: the number of its cell in the row
+	row    []uint32     // frames
+	places List[uint32] // by page: the number of its cell in the row, counted from 1; 0: it has none
+	count  int
 }
 
-func (cs *cells) count() int { return len(cs.places) }
+func (cs *cells) has(id uint32) bool { return int(id) < cs.places.Len() && *cs.places.At(id) != 0 }
+
+// find returns the cell of a page, or nil. It is valid until a cell is removed, as by alloc.
+func (cs *cells) find(id uint32) *cell {
+	if !cs.has(id) {
+		return nil
+	}
+	return cs.at(int(*cs.places.At(id)) - 1)
+}
 
 func (cs *cells) at(i int) *cell {
 	return &(*[cellsPerFrame]cell)(unsafe.Pointer(&cs.frames.mem(cs.row[i/cellsPerFrame])[0]))[i%cellsPerFrame]
@@ -30,20 +39,23 @@ func (cs *cells) at(i int) *cell {
 
 // add appends the cell of a page that has none. A frame must be spare.
 func (cs *cells) add(c *cell) {
-	i := cs.count()
-	if i%cellsPerFrame == 0 {
+	if cs.count%cellsPerFrame == 0 {
 		cs.row = append(cs.row, cs.frames.spare.pop())
 	}
-	*cs.at(i), cs.places[c.id] = *c, uint32(i)
+	*cs.at(cs.count) = *c
+	cs.count++
+	cs.places.Grow(c.id + 1)
+	*cs.places.At(c.id) = uint32(cs.count)
 }
 
 // remove takes a cell out of the row.
 func (cs *cells) remove(c *cell) {
-	id, last := c.id, cs.count()-1
-	*c = *cs.at(last)
-	cs.places[c.id] = cs.places[id]
-	delete(cs.places, id)
-	if last%cellsPerFrame == 0 {
+	place := cs.places.At(c.id)
+	cs.count--
+	*c = *cs.at(cs.count)
+	*cs.places.At(c.id) = *place
+	*place = 0
+	if cs.count%cellsPerFrame == 0 {
 		cs.frames.release(cs.row[len(cs.row)-1])
 		cs.row = cs.row[:len(cs.row)-1]
 	}

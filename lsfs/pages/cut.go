@@ -27,7 +27,7 @@ type Cut struct {
 	moved    []parentsOf
 	elders   []elderOf
 	drops    []uint32
-	table    table        // the parts of the pager's table at End; the pager may add more
+	table    table        // the entries of the pager's table at End; the pager may add more
 	patches  stretch      // of the ring
 	added    stretch      // the end of patches that no checkpoint has written
 	end      uint32       // the id after the last one at the cut
@@ -196,7 +196,7 @@ func (c *Cut) End() {
 	}
 	pg.nStood.Store(int64(len(pg.stood)))
 	pg.Amendments.choose(pg.stood)
-	c.table, c.next = table{parts: pg.table.parts}, 0
+	c.table, c.next = table{dirs: pg.dirs}, 0
 }
 
 func (c *Cut) directoryPages() int {

@@ -141,8 +141,8 @@ func (pg *Pager) LoadDirectory(j int, content []byte, rewrite bool) {
 // ClearTable writes zeros to the page table, which is empty between Load and LoadPages. So LoadPages does not wait for
 // the kernel to find its memory. ClearTable may run beside LoadDirectory, and begins at the other end.
 func (pg *Pager) ClearTable() {
-	for _, part := range slices.Backward(pg.table.parts) {
-		clear(part.pages[:])
+	for _, part := range slices.Backward(pg.states) {
+		clear(part)
 	}
 }
 

@@ -34,7 +34,7 @@ const (
 )
 
 func (s *shelf) clear(pg *Pager) {
-	*s = shelf{pg: pg, cells: cells{frames: &pg.frames, places: make(map[uint32]uint32)}}
+	*s = shelf{pg: pg, cells: cells{frames: &pg.frames}}
 }
 
 // eighth is that part of the frames, which come in whole slabs.
@@ -47,17 +47,8 @@ func (s *shelf) most() int { return 5 * s.eighth() }
 // leaves, and the cells cost more than they spare.
 func (s *shelf) pays() bool { return 2*int(s.pg.Pages()-s.pg.EntryPages()) <= 3*cellsPerFrame*s.most() }
 
-// find returns the cell of a page, or nil. It is valid until a cell is removed, as by alloc.
-func (s *shelf) find(id uint32) *cell {
-	if s.pg.page(id).kind == format.WordPage { // spares the others a miss of the processor's cache
-		if i, ok := s.places[id]; ok {
-			return s.at(int(i))
-		}
-	}
-	return nil
-}
-
-func (s *shelf) has(id uint32) bool { return s.find(id) != nil }
+// has looks at the kind first, which spares other pages a miss of the processor's cache.
+func (s *shelf) has(id uint32) bool { return s.pg.page(id).kind == format.WordPage && s.cells.has(id) }
 
 // missed counts a page that has to be read or expanded.
 func (s *shelf) missed(id uint32) {
@@ -88,14 +79,14 @@ func (s *shelf) patch(id uint32, i int, w uint64) {
 
 // forget removes the cell of a page, if it has one.
 func (s *shelf) forget(id uint32) {
-	if c := s.find(id); c != nil {
-		s.remove(c)
+	if s.has(id) {
+		s.remove(s.find(id))
 	}
 }
 
 // next moves the hand to the next cell. There must be one.
 func (s *shelf) next() *cell {
-	s.hand = (s.hand + 1) % s.count()
+	s.hand = (s.hand + 1) % s.count
 	return s.at(s.hand)
 }
 
@@ -105,7 +96,7 @@ func (s *shelf) tick() {
 	if s.evictions++; s.evictions%regainEach == 0 {
 		s.ceded = max(s.ceded-1, 0)
 	}
-	if s.evictions%2 > 0 || s.count() == 0 {
+	if s.evictions%2 > 0 || s.count == 0 {
 		return
 	}
 	if c := s.next(); cellLife*s.pg.max < int(s.evictions-c.used) {

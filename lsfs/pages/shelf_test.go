@@ -96,8 +96,8 @@ func TestShelfStaysEmpty(t *testing.T) {
 		identities int
 	}{{"as many identities as in order", surplus, 8}, {"too many leaves", 2 * slabFrames, 1}} {
 		x := newShelving(t, c.leaves)
-		if x.browse(0, c.leaves, c.identities); x.shelf.count() > 0 {
-			t.Errorf("%s: %d cells", c.name, x.shelf.count())
+		if x.browse(0, c.leaves, c.identities); x.shelf.count > 0 {
+			t.Errorf("%s: %d cells", c.name, x.shelf.count)
 		}
 	}
 }
@@ -165,7 +165,10 @@ func TestBusyLeafGetsPatches(t *testing.T) {
 func TestExpandedPagesAreHeld(t *testing.T) {
 	x := newShelving(t, slabFrames)
 	x.browse(0, slabFrames, 1)
-	ids := slices.Sorted(maps.Keys(x.shelf.places))[:manyMax]
+	ids := make([]uint32, manyMax)
+	for i := range ids {
+		ids[i] = x.shelf.at(i).id
+	}
 	if x.must(x.FaultAll(ids, true)); slices.ContainsFunc(ids, x.Missing) {
 		t.Error("a page is missing")
 	}

@@ -13,7 +13,11 @@ import (
 // the heap they would take twice their RAM, because the collector lets garbage grow to the size of the live heap
 // (BOUNDED).
 type table struct {
-	parts  []*tablePart
+	// By part. The nil check of a pointer would load the first line of a part, and all of these compete for one set of
+	// the processor's cache.
+	states [][]page
+	dirs   [][]format.DirEntry
+
 	huge   [][]byte    // memory of the parts from hugeParts on
 	unused []tablePart // rest of the last huge page
 }
@@ -30,25 +34,26 @@ const (
 	hugeParts = 2 << 20 / partBytes // in a huge page
 )
 
-func (t *table) page(id uint32) *page { return &t.parts[id/perPart].pages[id%perPart] }
+func (t *table) page(id uint32) *page { return &t.states[id/perPart][id%perPart] }
 
-func (t *table) entry(id uint32) *format.DirEntry { return &t.parts[id/perPart].dir[id%perPart] }
+func (t *table) entry(id uint32) *format.DirEntry { return &t.dirs[id/perPart][id%perPart] }
 
 // entries are the directory entries of page j of the directory.
 func (t *table) entries(j int) []format.DirEntry {
 	first := j * format.DirEntriesPerPage
-	return t.parts[first/perPart].dir[first%perPart:][:format.DirEntriesPerPage]
+	return t.dirs[first/perPart][first%perPart:][:format.DirEntriesPerPage]
 }
 
 // grow makes room for the ids below n.
 func (t *table) grow(n uint32) {
-	for len(t.parts)*perPart < int(n) {
-		t.parts = append(t.parts, t.newPart())
+	for len(t.states)*perPart < int(n) {
+		part := t.newPart()
+		t.states, t.dirs = append(t.states, part.pages[:]), append(t.dirs, part.dir[:])
 	}
 }
 
 func (t *table) newPart() *tablePart {
-	if len(t.parts) < hugeParts {
+	if len(t.states) < hugeParts {
 		return new(tablePart)
 	}
 	if len(t.unused) == 0 {
