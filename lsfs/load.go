@@ -208,8 +208,7 @@ func (s *loader) loadRoot(checkpoint uint64, extents []format.Extent) (*format.R
 		t.Visit(p.Segment)
 	}
 	for _, x := range extents {
-		t.Claim(x.Addr.Segment(), streamPages)
-		t.AddPages(x.Addr.Segment(), int32(roundUp(x.Len)))
+		s.claim(x.Addr.Segment(), int32(roundUp(x.Len)))
 	}
 	c := s.ckpt
 	c.rootAt = extents
@@ -241,14 +240,26 @@ func (s *loader) loadDirectory(root *format.Root) error {
 	if clearing.Wait(); err != nil {
 		return err
 	}
-	return s.pg.LoadPages(root.Amendments, func(a format.Addr) bool {
+	counts := make([]int32, s.segs.Count()) // by segment; a call of claim for each page would take much longer
+	err = s.pg.LoadPages(root.Amendments, func(a format.Addr) bool {
 		if !s.segs.Valid(a, format.PageSize) {
 			return false
 		}
-		s.segs.Claim(a.Segment(), streamPages)
-		s.segs.AddPages(a.Segment(), format.PageSize)
+		counts[a.Segment()]++
 		return true
 	})
+	for segment, n := range counts {
+		if n > 0 {
+			s.claim(uint32(segment), n*format.PageSize)
+		}
+	}
+	return err
+}
+
+// claim counts bytes of the checkpoint in their segment.
+func (s *loader) claim(segment uint32, bytes int32) {
+	s.segs.Claim(segment, streamPages)
+	s.segs.AddPages(segment, bytes)
 }
 
 // loadDirPages reads directory pages: adjacent pages with one read, and many such reads at once.
@@ -304,7 +315,6 @@ func (s *loader) loadDirPage(x pages.DirectoryPlace, p []byte, err error) error 
 		}
 	}
 	s.pg.LoadDirectory(x.Number, p, damaged)
-	s.segs.Claim(x.Addr.Segment(), streamPages)
-	s.segs.AddPages(x.Addr.Segment(), format.PageSize)
+	s.claim(x.Addr.Segment(), format.PageSize)
 	return nil
 }

@@ -1,6 +1,7 @@
 package pages
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -149,7 +150,27 @@ func (pg *Pager) ClearTable() {
 // LoadPages registers the pages that the directory and its amendments name. It calls take with the address of each page
 // and of each double; take returns false if no page can be there.
 func (pg *Pager) LoadPages(amendments []format.Amendment, take func(format.Addr) bool) error {
+	var begins []uint16
+	chained := make(chan error, 1)
+	go func() { // it sets only the chains of the pages, and loadEntries all else
+		var err error
+		begins, err = pg.Patches.loadChains()
+		chained <- err
+	}()
 	pg.Amendments.load(amendments, &pg.table)
+	if err := cmp.Or(pg.loadEntries(take), <-chained); err != nil {
+		return err
+	}
+	if err := pg.Patches.endLoad(begins); err != nil {
+		return err
+	}
+	pg.Patches.loadDoubles(take)
+	return pg.loadFamilies()
+}
+
+// loadEntries gives each page the state that its entry describes.
+func (pg *Pager) loadEntries(take func(format.Addr) bool) error {
+	var all, identities int64
 	for id := uint32(1); id < pg.n; id++ {
 		e := pg.entry(id)
 		if e.Addr == 0 {
@@ -164,17 +185,15 @@ func (pg *Pager) LoadPages(amendments []format.Amendment, take func(format.Addr)
 		p.kind, p.flags, p.parents = e.Kind, alive, e.Parents()
 		if e.Kind == format.EntryPage {
 			p.count = uint16(e.Count())
-			pg.nEntries.Add(1)
+			identities++
 		}
 		if p.parents > 1 {
 			pg.nShared.Add(1)
 			pg.crowd.Store(max(pg.crowd.Load(), p.parents))
 		}
-		pg.nAlive.Add(1)
+		all++
 	}
-	if err := pg.Patches.endLoad(); err != nil {
-		return err
-	}
-	pg.Patches.loadDoubles(take)
-	return pg.loadFamilies()
+	pg.nAlive.Add(all)
+	pg.nEntries.Add(identities)
+	return nil
 }

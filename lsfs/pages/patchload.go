@@ -62,14 +62,10 @@ func (ps *Patches) loadChains() (begins []uint16, err error) {
 	return begins, nil
 }
 
-// endLoad makes the chains of the loaded ring those of the loaded pages.
-func (ps *Patches) endLoad() error {
+// endLoad checks the chains against the loaded pages, and counts them. begins is from loadChains.
+func (ps *Patches) endLoad(begins []uint16) error {
 	if ps.cut = ps.end; len(ps.pages) == 0 {
 		return nil
-	}
-	begins, err := ps.loadChains()
-	if err != nil {
-		return err
 	}
 	for id := uint32(1); id < ps.pg.n; id++ {
 		p := ps.pg.page(id)
@@ -83,7 +79,6 @@ func (ps *Patches) endLoad() error {
 		ps.beginChain(id, ps.first+uint64(begins[id]-1)*format.PageSize)
 		p.count = uint16(ps.patch(p.chain).Head().Live)
 	}
-	ps.cut = ps.end
 	ps.folder.hand, _ = ps.oldest()
 	return nil
 }
