@@ -37,14 +37,22 @@ func (cs *cells) at(i int) *cell {
 	return &(*[cellsPerFrame]cell)(unsafe.Pointer(&cs.frames.mem(cs.row[i/cellsPerFrame])[0]))[i%cellsPerFrame]
 }
 
-// add appends the cell of a page that has none. A frame must be spare.
+// reachStep bounds the growth of places in one call, because operations wait meanwhile.
+const reachStep = 1 << 16
+
+// reach extends places towards a page, and says whether it has got there.
+func (cs *cells) reach(id uint32) bool {
+	cs.places.Grow(min(id+1, uint32(cs.places.Len())+reachStep))
+	return int(id) < cs.places.Len()
+}
+
+// add appends the cell of a page that has none, and that was reached. A frame must be spare.
 func (cs *cells) add(c *cell) {
 	if cs.count%cellsPerFrame == 0 {
 		cs.row = append(cs.row, cs.frames.spare.pop())
 	}
 	*cs.at(cs.count) = *c
 	cs.count++
-	cs.places.Grow(c.id + 1)
 	*cs.places.At(c.id) = uint32(cs.count)
 }
 

@@ -64,7 +64,7 @@ func (s *shelf) admits(id uint32) bool {
 
 // put gives a page a cell, if it can be condensed. A frame must be spare, and may be that of content.
 func (s *shelf) put(id uint32, content []byte) {
-	if c := &s.scratch; c.condense(content) {
+	if c := &s.scratch; s.reach(id) && c.condense(content) {
 		c.id, c.used = id, s.evictions
 		s.add(c)
 	}

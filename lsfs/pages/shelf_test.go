@@ -210,3 +210,14 @@ func TestShelfModel(t *testing.T) {
 		t.Errorf("%d pages came from the shelf", x.shelf.expanded)
 	}
 }
+
+// TestCellsReach: the list of places does not grow to the size of a large pool at once.
+func TestCellsReach(t *testing.T) {
+	var cs cells
+	const far = 2 * reachStep
+	for step, want := range []bool{false, false, true} {
+		if got := cs.reach(far); got != want || cs.has(far) {
+			t.Errorf("step %d: reached %v, has a cell %v", step, got, cs.has(far))
+		}
+	}
+}
