@@ -1,9 +1,9 @@
 package pages
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/twinsan/twinsan/lsfs/format"
 )
@@ -150,26 +150,12 @@ func (pg *Pager) ClearTable() {
 // LoadPages registers the pages that the directory and its amendments name. It calls take with the address of each page
 // and of each double; take returns false if no page can be there.
 func (pg *Pager) LoadPages(amendments []format.Amendment, take func(format.Addr) bool) error {
-	var begins []uint16
-	chained := make(chan error, 1)
-	go func() { // it sets only the chains of the pages, and loadEntries all else
-		var err error
-		begins, err = pg.Patches.loadChains()
-		chained <- err
-	}()
 	pg.Amendments.load(amendments, &pg.table)
-	if err := cmp.Or(pg.loadEntries(take), <-chained); err != nil {
-		return err
-	}
-	if err := pg.Patches.endLoad(begins); err != nil {
-		return err
-	}
-	pg.Patches.loadDoubles(take)
-	return pg.loadFamilies()
-}
-
-// loadEntries gives each page the state that its entry describes.
-func (pg *Pager) loadEntries(take func(format.Addr) bool) error {
+	var begins []uint16
+	var unchained error
+	var chaining sync.WaitGroup // it sets only the chains of the pages, and the loop below all else
+	chaining.Go(func() { begins, unchained = pg.Patches.loadChains() })
+	defer chaining.Wait()
 	var all, identities int64
 	for id := uint32(1); id < pg.n; id++ {
 		e := pg.entry(id)
@@ -195,5 +181,12 @@ func (pg *Pager) loadEntries(take func(format.Addr) bool) error {
 	}
 	pg.nAlive.Add(all)
 	pg.nEntries.Add(identities)
-	return nil
+	if chaining.Wait(); unchained != nil {
+		return unchained
+	}
+	if err := pg.Patches.endLoad(begins); err != nil {
+		return err
+	}
+	pg.Patches.loadDoubles(take)
+	return pg.loadFamilies()
 }

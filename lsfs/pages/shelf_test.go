@@ -199,6 +199,9 @@ func TestShelfModel(t *testing.T) {
 		loaded, err := load(x.disk.memory, x.cut)
 		x.must(err)
 		mustEqual(t, "loaded", read(t, loaded, tree), want)
+		if loaded.EntryPages() != x.EntryPages() { // the shelf decides by that number
+			t.Fatalf("%d of %d pages of identities were loaded", loaded.EntryPages(), x.EntryPages())
+		}
 		loaded.Close()
 		mustEqual(t, "changed", read(t, x.Pager, x.words), x.model)
 		if n := int(x.ResidentPages()) + x.spare.Len() + len(x.shelf.row) + len(x.Patches.pages); n !=
