@@ -3,7 +3,6 @@ package device
 import (
 	"fmt"
 	"os"
-	"runtime"
 	"sync"
 	"syscall"
 	"time"
@@ -12,17 +11,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The part of Linux's asynchronous I/O that writes need (include/uapi/linux/aio_abi.h).
+// The part of Linux's asynchronous I/O that this package needs (include/uapi/linux/aio_abi.h).
 const (
+	aioRead      = 0
 	aioWrite     = 1
 	aioDataSync  = 3
 	aioTellEvent = 1 << 0
 )
 
 type aioRequest struct {
-	_     uint64 // copied to the result
+	index uint64 // copied to the result
 	_     uint32
-	how   uint32 // flags of pwritev2
+	how   uint32 // flags of pwritev2 and preadv2
 	op    uint16
 	_     int16
 	fd    uint32
@@ -35,32 +35,36 @@ type aioRequest struct {
 }
 
 type aioResult struct {
-	_, _ uint64
-	res  int64
-	_    int64
+	index uint64
+	_     uint64
+	res   int64 // bytes, or the negated number of an error
+	_     int64
 }
 
-// aio performs one write or flush at a time without a thread that waits for it: the goroutine parks, and the kernel
-// wakes it through an eventfd and the runtime's poller. A thread in pwrite or fdatasync keeps its processor until the
-// runtime takes it away and wakes another thread for it. On two cores that cost more than the write.
+// aio performs the operations of one goroutine without a thread that waits for them: the goroutine parks, and the
+// kernel wakes it through an eventfd and the runtime's poller. A thread in pwrite or fdatasync keeps its processor
+// until the runtime takes it away and wakes another thread for it. On two cores that cost more than the write.
 //
-// io_uring would end the operation on the thread that began it, which may be at other work by then.
+// io_uring would end an operation on the thread that began it, which may be asleep or at other work by then.
 type aio struct {
-	context uintptr
-	event   *os.File
-	conn    syscall.RawConn
-	request aioRequest
-	list    *aioRequest // what io_submit reads
-	result  aioResult
-	ready   func(uintptr) bool // conn.Read calls it until it is true
+	context  uintptr
+	event    *os.File
+	conn     syscall.RawConn
+	requests []aioRequest
+	list     []*aioRequest // what io_submit reads
+	results  []aioResult
+	left     int                // requests that the kernel has taken, and whose results have not come
+	each     func(aioResult)    // see wait
+	ready    func(uintptr) bool // conn.Read calls it until it is true
 }
 
-// aioMost bounds the contexts of a file. More operations at once block a thread each. Contexts that are made for them
+// aioMost bounds the contexts of a file or a pool. Further operations take another way. Contexts that are made for them
 // and destroyed afterwards would be worse: the kernel takes some 30 ms to destroy one.
 const aioMost = 8
 
-// aios are the contexts of a file. They stay until it is closed.
+// aios are the contexts of a file or a pool. They stay until it is closed.
 type aios struct {
+	size    int         // requests that each takes at once
 	refused func(error) // see Options.Refused; may be nil
 
 	mu   sync.Mutex
@@ -79,7 +83,7 @@ func (s *aios) take() *aio {
 	if s.made == aioMost {
 		return nil
 	}
-	a, err := newAIO()
+	a, err := newAIO(s.size)
 	if err != nil {
 		s.made = aioMost
 		if s.refused != nil {
@@ -110,15 +114,15 @@ func (s *aios) close() {
 	s.free, s.made = nil, aioMost
 }
 
-// ioSetup makes a context for one operation at a time. Tests replace it.
-var ioSetup = func(context *uintptr) syscall.Errno {
-	_, _, e := unix.Syscall(unix.SYS_IO_SETUP, 1, uintptr(unsafe.Pointer(context)), 0)
+// ioSetup makes a context for so many operations at a time. Tests replace it.
+var ioSetup = func(size int, context *uintptr) syscall.Errno {
+	_, _, e := unix.Syscall(unix.SYS_IO_SETUP, uintptr(size), uintptr(unsafe.Pointer(context)), 0)
 	return e
 }
 
-func newAIO() (*aio, error) {
-	a := &aio{}
-	switch e := ioSetup(&a.context); e {
+func newAIO(size int) (*aio, error) {
+	a := &aio{requests: make([]aioRequest, size), results: make([]aioResult, size)}
+	switch e := ioSetup(size, &a.context); e {
 	case 0:
 	case unix.EAGAIN:
 		return nil, fmt.Errorf("all programs together have reached the limit of this machine (%w)\n  raise it, then "+
@@ -131,7 +135,7 @@ func newAIO() (*aio, error) {
 		a.event = os.NewFile(uintptr(event), "aio")
 		a.conn, err = a.event.SyscallConn()
 	}
-	// Once the kernel has a write, it cannot be taken back. So everything that do needs after that is tried here: the
+	// Once the kernel has a request, it cannot be taken back. So everything that wait needs is tried here: the
 	// runtime's poller knows the eventfd (it may be out of watches), and results can be fetched.
 	if err == nil {
 		err = a.event.SetReadDeadline(time.Time{})
@@ -145,21 +149,59 @@ func newAIO() (*aio, error) {
 		a.close()
 		return nil, err
 	}
-	a.request.flags, a.request.event = aioTellEvent, uint32(event)
-	a.list = &a.request
-	a.ready = func(uintptr) bool {
-		ok, _ := a.fetch()
-		return ok
+	for i := range a.requests {
+		a.requests[i] = aioRequest{index: uint64(i), flags: aioTellEvent, event: uint32(event)}
+		a.list = append(a.list, &a.requests[i])
 	}
+	a.ready = a.collect
 	return a, nil
 }
 
-// fetch moves a result that has come to a.result. It does not wait.
-func (a *aio) fetch() (ok bool, e syscall.Errno) {
+// set fills in request i. The caller keeps p alive until its result has come.
+func (a *aio) set(i int, op uint16, how uint32, fd int, p []byte, off int64) {
+	r := &a.requests[i]
+	r.op, r.how, r.fd, r.off = op, how, uint32(fd), off
+	r.buf, r.bytes = uint64(uintptr(unsafe.Pointer(unsafe.SliceData(p)))), uint64(len(p))
+}
+
+// submit gives the first n requests to the kernel, and returns how many it has taken. It stops at the first one that it
+// refuses. The caller then calls wait.
+func (a *aio) submit(n int) (taken int) {
+	count, _, e := unix.Syscall(unix.SYS_IO_SUBMIT, a.context, uintptr(n), uintptr(unsafe.Pointer(&a.list[0])))
+	if e == 0 {
+		a.left = int(count)
+	}
+	return a.left
+}
+
+// wait returns when all taken requests have ended. It calls each, unless that is nil, as soon as a result comes.
+func (a *aio) wait(each func(aioResult)) {
+	a.each = each
+	if err := a.conn.Read(a.ready); err != nil {
+		panic("device: the event of a request: " + err.Error()) // nobody closes it: the kernel may still use the memory
+	}
+}
+
+// collect handles the results that have come, and says whether these were the last ones.
+func (a *aio) collect(uintptr) bool {
+	results, _ := a.fetch()
+	if a.left -= len(results); a.each != nil {
+		for _, r := range results {
+			a.each(r)
+		}
+	}
+	return a.left == 0
+}
+
+// fetch returns the results that have come, at the beginning of a.results. It does not wait.
+func (a *aio) fetch() ([]aioResult, syscall.Errno) {
 	var now unix.Timespec
-	n, _, e := unix.RawSyscall6(unix.SYS_IO_GETEVENTS, a.context, 0, 1, uintptr(unsafe.Pointer(&a.result)),
-		uintptr(unsafe.Pointer(&now)), 0)
-	return n == 1, e
+	n, _, e := unix.RawSyscall6(unix.SYS_IO_GETEVENTS, a.context, 0, uintptr(len(a.results)),
+		uintptr(unsafe.Pointer(&a.results[0])), uintptr(unsafe.Pointer(&now)), 0)
+	if e != 0 {
+		return nil, e
+	}
+	return a.results[:n], 0
 }
 
 func (a *aio) close() {
@@ -167,69 +209,4 @@ func (a *aio) close() {
 	if a.event != nil {
 		_ = a.event.Close()
 	}
-}
-
-// do performs an operation and returns the number of bytes. ok is false if the kernel did not take it.
-func (a *aio) do(op uint16, how uint32, fd int, p []byte, off int64) (n int, ok bool, err error) {
-	r := &a.request
-	r.op, r.how, r.fd, r.off = op, how, uint32(fd), off
-	r.buf, r.bytes = uint64(uintptr(unsafe.Pointer(unsafe.SliceData(p)))), uint64(len(p))
-	taken, _, _ := unix.Syscall(unix.SYS_IO_SUBMIT, a.context, 1, uintptr(unsafe.Pointer(&a.list)))
-	if taken != 1 {
-		return 0, false, nil
-	}
-	if err := a.conn.Read(a.ready); err != nil {
-		panic("device: the event of a write: " + err.Error()) // nobody closes it: the kernel may still use p
-	}
-	runtime.KeepAlive(p)
-	if a.result.res < 0 {
-		return 0, true, syscall.Errno(-a.result.res)
-	}
-	return int(a.result.res), true, nil
-}
-
-// pwrite is unix.Pwrite, by asynchronous I/O where there is any.
-func (f *file) pwrite(p []byte, off int64) (int, error) {
-	if f.direct {
-		if a := f.aios.take(); a != nil {
-			n, ok, err := a.do(aioWrite, 0, f.fd, p, off)
-			f.aios.put(a)
-			if ok {
-				return n, err
-			}
-		}
-	}
-	waiting.Add(1)
-	defer waiting.Add(-1)
-	return unix.Pwrite(f.fd, p, off)
-}
-
-// pwriteDurably is one write that is durable when it ends. done is false if it has to be repeated by other means.
-func (f *file) pwriteDurably(p []byte, off int64) (done bool, err error) {
-	if !f.direct {
-		return false, nil
-	}
-	a := f.aios.take()
-	if a == nil {
-		return false, nil
-	}
-	defer f.aios.put(a)
-	n, ok, err := a.do(aioWrite, unix.RWF_DSYNC, f.fd, p, off)
-	return ok && (err != nil || n == len(p)) && err != unix.EINTR, err
-}
-
-// fdatasync is unix.Fdatasync, by asynchronous I/O where there is any.
-func (f *file) fdatasync() error {
-	if f.direct {
-		if a := f.aios.take(); a != nil {
-			_, ok, err := a.do(aioDataSync, 0, f.fd, nil, 0)
-			f.aios.put(a)
-			if ok {
-				return err
-			}
-		}
-	}
-	waiting.Add(1)
-	defer waiting.Add(-1)
-	return unix.Fdatasync(f.fd)
 }

@@ -72,7 +72,7 @@ func TestAsynchronousWrites(t *testing.T) {
 
 // A file makes few contexts and keeps them all: to destroy one takes much longer than a write.
 func TestAsynchronousContexts(t *testing.T) {
-	var s aios
+	s := aios{size: 1}
 	defer s.close()
 	first := s.take()
 	if first == nil {
@@ -108,7 +108,7 @@ func TestRefusedContexts(t *testing.T) {
 		if err := Create(path, 4*Align); err != nil {
 			t.Fatal(err)
 		}
-		ioSetup = func(*uintptr) syscall.Errno { return refusal }
+		ioSetup = func(int, *uintptr) syscall.Errno { return refusal }
 		var told []error
 		f, err := open(path, Options{Refused: func(err error) { told = append(told, err) }})
 		if err != nil {

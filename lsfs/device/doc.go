@@ -17,7 +17,8 @@
 // A device holds a read lock for the length of each operation and the write lock
 // in Close, so that no descriptor is reused under a running system call. The
 // ReadPool's mutex guards its queue, is never held across I/O, and no other lock
-// is taken under it.
+// is taken under it. A batch that goes past the ring holds a read lock of the pool,
+// for which Close waits.
 //
 // # Invariants
 //

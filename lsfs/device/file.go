@@ -76,7 +76,7 @@ func open(path string, o Options) (_ *file, err error) {
 	if err := unix.Stat(path, &st); err != nil {
 		return nil, err
 	}
-	f := &file{path: path, readOnly: o.ReadOnly, fd: -1, aios: aios{refused: o.Refused}}
+	f := &file{path: path, readOnly: o.ReadOnly, fd: -1, aios: aios{size: 1, refused: o.Refused}}
 	kind := st.Mode & unix.S_IFMT
 	switch kind {
 	case unix.S_IFBLK:

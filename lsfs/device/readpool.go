@@ -28,12 +28,14 @@ type Read struct {
 func (r *Read) Ended() bool { return r.ended.Load() }
 
 // ReadPool performs reads by io_uring, where the kernel has it and the device is a file or block
-// device opened for direct I/O. All other reads go to a bounded number of goroutines that call
-// pread. Submit neither blocks nor allocates: the queue is a list through the callers' Reads, so
-// its length is bounded by them.
+// device opened for direct I/O. A batch of many short reads of such devices takes a way of its own
+// (scatterer). All other reads go to a bounded number of goroutines that call pread. Submit neither
+// blocks nor allocates: the queue is a list through the callers' Reads, so its length is bounded by
+// them.
 type ReadPool struct {
 	workers int
 	ring    *ring // nil: there is none
+	scatter scatterer
 	wg      sync.WaitGroup
 	queued  atomic.Int32 // reads that goroutines have, or will
 
@@ -58,6 +60,7 @@ func NewReadPool(readers int) *ReadPool {
 	}
 	p := &ReadPool{workers: readers}
 	p.wake.L = &p.mu
+	p.scatter.contexts.size = scatterMost
 	p.ring, _ = newRing(p) // all reads work without it, more slowly at depth
 	return p
 }
@@ -153,10 +156,9 @@ func (p *ReadPool) work() {
 	}
 }
 
-// ReadBatch performs reads and returns when all are done. One read runs on the calling goroutine,
-// unless the ring is faster for all of them (see quicker and alone). It uses Done and Ctx of the
-// reads for itself. It sets each read's Err and returns the first one that is not nil. A Done must
-// not call it.
+// ReadBatch performs reads and returns when all are done. It uses Done and Ctx of the reads for
+// itself. It sets each read's Err and returns the first one that is not nil. A Done must not call
+// it.
 func (p *ReadPool) ReadBatch(reads []*Read) error {
 	if len(reads) == 0 {
 		return nil
@@ -177,29 +179,18 @@ func (p *ReadPool) ReadAt(d Device, buf []byte, off int64) error {
 }
 
 func (p *ReadPool) perform(b *batch, reads []*Read) error {
-	here := 1
-	if !p.quicker(len(reads)) {
-		if len(reads) == 1 && p.ring.alone() {
-			defer p.ring.notAlone()
-		} else {
-			here = 0
-		}
-	}
-	b.left.Add(len(reads) - here)
-	b.reads = append(b.reads[:0], reads[here:]...)
+	b.pool, b.reads = p, append(b.reads[:0], reads...)
+	b.left.Add(len(reads))
 	for _, r := range reads {
 		r.ended.Store(false)
-	}
-	for _, r := range b.reads {
 		r.Done, r.Ctx = batchDone, b
 	}
-	p.Submit(b.reads...)
-	if here > 0 {
-		reads[0].Err = reads[0].Device.ReadAt(reads[0].P, reads[0].Off)
-		reads[0].ended.Store(true)
+	if !p.scatter.read(b) {
+		p.share(b.reads)
 	}
 	b.left.Wait()
 	clear(b.reads)
+	b.pool = nil
 	for _, r := range reads {
 		if r.Err != nil {
 			return r.Err
@@ -208,13 +199,36 @@ func (p *ReadPool) perform(b *batch, reads []*Read) error {
 	return nil
 }
 
-type batch struct {
-	left  sync.WaitGroup
-	reads []*Read
-	one   Read // for ReadAt
+// share is Submit, but performs the first read on the calling goroutine, unless the ring is faster
+// for all of them (see quicker and alone).
+func (p *ReadPool) share(reads []*Read) {
+	if !p.quicker(len(reads)) {
+		if len(reads) > 1 || !p.ring.alone() {
+			p.Submit(reads...)
+			return
+		}
+		defer p.ring.notAlone()
+	}
+	first := reads[0]
+	p.Submit(reads[1:]...)
+	first.Err = first.Device.ReadAt(first.P, first.Off)
+	first.Done(first)
 }
 
-var batches = sync.Pool{New: func() any { return new(batch) }}
+// batch is the memory of one call of ReadBatch.
+type batch struct {
+	pool  *ReadPool
+	left  sync.WaitGroup
+	reads []*Read
+	one   Read            // for ReadAt
+	ended func(aioResult) // the method end, made once
+}
+
+var batches = sync.Pool{New: func() any {
+	b := new(batch)
+	b.ended = b.end
+	return b
+}}
 
 func batchDone(r *Read) {
 	r.ended.Store(true)
@@ -223,6 +237,7 @@ func batchDone(r *Read) {
 
 // Close waits for the submitted reads and for the pool's goroutines. A Done must not call it.
 func (p *ReadPool) Close() {
+	p.scatter.close()
 	if p.ring != nil {
 		p.ring.close()
 	}

@@ -65,6 +65,7 @@ type pipe struct {
 	from *os.File
 }
 
+func (*pipe) readsDirectly() bool                         { return true }
 func (p *pipe) beginRead([]byte, int64) (fd int, ok bool) { return int(p.from.Fd()), true }
 func (*pipe) endRead(time.Time, bool)                     {}
 

@@ -94,15 +94,6 @@ type ring struct {
 	completes  bool // the goroutine of completions was started, by the first read
 }
 
-// ringFile is a device whose reads can go directly to the kernel.
-type ringFile interface {
-	Device
-	// beginRead checks a request and keeps the descriptor open until endRead, which gets the time
-	// of the beginning and whether the read was performed. Neither waits.
-	beginRead(p []byte, off int64) (fd int, ok bool)
-	endRead(begun time.Time, ok bool)
-}
-
 // newRing fails where the kernel has no io_uring or forbids it; the pool then works without a ring.
 func newRing(pool *ReadPool) (_ *ring, err error) {
 	var p ringParams
@@ -180,7 +171,7 @@ func (r *ring) take(reads []*Read) (left []*Read) {
 	r.mu.Lock()
 	others := r.flying.Load() > 0
 	for _, q := range reads {
-		f, ok := q.Device.(ringFile)
+		f, ok := q.Device.(directFile)
 		if !ok || len(r.free) == 0 || r.broken {
 			left = append(left, q)
 			continue
@@ -258,7 +249,7 @@ func (r *ring) endLocked(n uint32, res int32) *Read {
 	if int(res) != len(q.P) {
 		q.Err = errAgain
 	}
-	q.Device.(ringFile).endRead(q.begun, q.Err == nil)
+	q.Device.(directFile).endRead(q.begun, q.Err == nil)
 	if r.flying.Add(-1) == 0 {
 		r.still.Broadcast()
 	}
@@ -330,42 +321,4 @@ func (r *ring) unmap() {
 		_ = unix.Munmap(r.map2)
 	}
 	_ = unix.Close(r.fd)
-}
-
-// beginRead implements ringFile. The kernel gets direct reads only: it may perform others on the
-// caller's time.
-func (f *file) beginRead(p []byte, off int64) (fd int, ok bool) {
-	// Close may be waiting for reads that only the caller can complete, so the caller must not wait
-	// for Close.
-	if !f.direct || CheckRange(p, off, f.size) != nil || !f.life.TryRLock() {
-		return 0, false
-	}
-	if f.fd < 0 {
-		f.life.RUnlock()
-		return 0, false
-	}
-	return f.fd, true
-}
-
-func (f *file) endRead(time.Time, bool) { f.life.RUnlock() }
-
-// beginRead implements ringFile for a device that has it.
-func (m *Metered) beginRead(p []byte, off int64) (fd int, ok bool) {
-	f, ok := m.Device.(ringFile)
-	if !ok {
-		return 0, false
-	}
-	if fd, ok = f.beginRead(p, off); ok {
-		m.reading.Add(1)
-	}
-	return fd, ok
-}
-
-// endRead counts a performed read; any other is repeated, and counts then.
-func (m *Metered) endRead(begun time.Time, ok bool) {
-	m.Device.(ringFile).endRead(begun, ok)
-	m.reading.Add(-1)
-	if ok {
-		_ = m.reads.observe(begun, 0, nil)
-	}
 }

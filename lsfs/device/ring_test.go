@@ -139,7 +139,7 @@ func TestRingBesideWrites(t *testing.T) {
 	d, _ := ringDevice(t, 64)
 	mem := AlignedBuffer(64 * Align)
 	defer FreeAligned(mem)
-	const workers = 4
+	const workers = scatterLeast - 2
 	byGoroutine := func(n int) bool {
 		t.Helper()
 		pool := NewReadPool(workers)
@@ -157,12 +157,12 @@ func TestRingBesideWrites(t *testing.T) {
 		defer pool.mu.Unlock()
 		return pool.started > 0
 	}
-	if byGoroutine(3) {
+	if byGoroutine(workers) {
 		t.Error("nothing is written, and reads do not take the ring")
 	}
 	waiting.Add(1)
 	defer waiting.Add(-1)
-	if !byGoroutine(3) {
+	if !byGoroutine(workers) {
 		t.Error("a few reads wait in the ring for a thread that writes")
 	}
 	if byGoroutine(workers + 1) {
