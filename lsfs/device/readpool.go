@@ -185,7 +185,7 @@ func (p *ReadPool) perform(b *batch, reads []*Read) error {
 		r.ended.Store(false)
 		r.Done, r.Ctx = batchDone, b
 	}
-	if !p.scatter.read(b) {
+	if !p.scatter.read(&b.scattering) {
 		p.share(b.reads)
 	}
 	b.left.Wait()
@@ -217,18 +217,12 @@ func (p *ReadPool) share(reads []*Read) {
 
 // batch is the memory of one call of ReadBatch.
 type batch struct {
-	pool  *ReadPool
-	left  sync.WaitGroup
-	reads []*Read
-	one   Read            // for ReadAt
-	ended func(aioResult) // the method end, made once
+	scattering
+	left sync.WaitGroup
+	one  Read // for ReadAt
 }
 
-var batches = sync.Pool{New: func() any {
-	b := new(batch)
-	b.ended = b.end
-	return b
-}}
+var batches = sync.Pool{New: func() any { return new(batch) }}
 
 func batchDone(r *Read) {
 	r.ended.Store(true)

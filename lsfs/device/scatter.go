@@ -25,9 +25,23 @@ type scatterer struct {
 	contexts aios
 }
 
+// scattering is a batch at the scatterer.
+type scattering struct {
+	pool  otherWays
+	reads []*Read
+	ended func(aioResult) // the method end, made once
+}
+
+// otherWays performs the reads that the kernel refuses. Both methods use the slice for themselves.
+type otherWays interface {
+	Submit(reads ...*Read)
+	// enqueue is Submit past the ring.
+	enqueue(reads []*Read)
+}
+
 // read performs a batch. It returns false, without effect, if the batch is not of that kind, or no context is free.
 // Reads that the kernel does not perform go to the pool, and may still be under way on return.
-func (s *scatterer) read(b *batch) bool {
+func (s *scatterer) read(b *scattering) bool {
 	if !scattered(b.reads) || !s.life.TryRLock() {
 		return false
 	}
@@ -43,6 +57,9 @@ func (s *scatterer) read(b *batch) bool {
 		r.Device.(directFile).endRead(r.begun, false)
 	}
 	b.pool.Submit(b.reads[taken:]...)
+	if b.ended == nil {
+		b.ended = b.end
+	}
 	a.wait(b.ended)
 	return true
 }
@@ -61,7 +78,7 @@ func scattered(reads []*Read) bool {
 }
 
 // begin makes a request of each read, up to the first one that its device refuses. It returns their number.
-func (b *batch) begin(a *aio) int {
+func (b *scattering) begin(a *aio) int {
 	now := time.Now()
 	for i, r := range b.reads {
 		fd, ok := r.Device.(directFile).beginRead(r.P, r.Off)
@@ -76,7 +93,7 @@ func (b *batch) begin(a *aio) int {
 }
 
 // end completes a read, or has the pool repeat it. Errors come from there, as with the ring.
-func (b *batch) end(result aioResult) {
+func (b *scattering) end(result aioResult) {
 	i := result.index
 	r, one := b.reads[i], b.reads[i:i+1:i+1]
 	whole := result.res == int64(len(r.P))
