@@ -52,7 +52,7 @@ UNRACED := TestNoAllocation TestWriteAllocates TestForwardedWriteAllocates TestB
 	TestHostsUseWhatIsRestored TestReserveHolds TestFallback TestThrottle TestResyncGoesOn TestResyncMovesWhatChanged \
 	TestResyncOfWhatMoved TestChunkList TestCutWhileFilled TestMapGone TestMetadataGone TestUnreadableMetadata TestSole \
 	TestSoleMissed TestSnapshotsMissed TestSnapshotsAgainstModel TestCloneAgainstModel TestReadOfBadStretch \
-	TestCutIsOneMoment TestCatalogue TestResyncShare TestRotatingResync TestLostDiskRate TestScatteredRefused \
+	TestCutIsOneMoment TestResyncShare TestRotatingResync TestLostDiskRate TestScatteredRefused \
 	TestTourBytes TestEachBlockOnce
 UNRACED_PATTERN  = ($(shell echo $(UNRACED) | tr ' ' '|'))\b
 UNRACED_PACKAGES = $(shell grep -rlE '^func $(UNRACED_PATTERN)' $(PROMPT_PACKAGES:/...=) | xargs dirname | sort -u)

@@ -111,7 +111,7 @@ func (m *Machine) dataDir(context.Context) []Finding {
 	if m.Witness || m.Config.Store.MergeMinutes == 0 {
 		return []Finding{found(OK, dir, "", "%s is free", free)}
 	}
-	if wants := poolSize(m.Config.Store.Paths(), m.Config.Store.DeviceSize) / 1024 * 20; wants > free && !m.Node {
+	if wants := poolSize(m.Config.Store.Paths(), m.Config.Store.DeviceSize) / 1024 * 10; wants > free && !m.Node {
 		return []Finding{found(Advice, dir, "a larger disk for data-dir, or merge-minutes = 0 in the node's file",
 			"%s is free: the catalogue that finds duplicates may grow to %s when the pool is full", free, wants)}
 	}

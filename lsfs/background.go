@@ -13,13 +13,14 @@ import (
 // fingerprintCatalogue stores the fingerprints of all blocks. It is only a hint: its answers are verified, and an
 // entry that it has lost only costs savings. A reference is a BID. One goroutine uses it.
 type fingerprintCatalogue interface {
-	// Lookup calls f for each entry, in order, with the reference that is stored for its fingerprint.
-	Lookup(list []catalogue.Block, f func(i int, ref uint64, found bool)) error
-	// Put stores entries durably.
-	Put(list []catalogue.Block) error
-	// Marks and PutMarks keep a mark for each identity page, zero at first.
+	// Marks returns the marks of a group of identity pages, zero at first.
 	Marks(group uint64, dst *[catalogue.MarksPerGroup]catalogue.Mark) error
-	PutMarks(list []catalogue.GroupMarks) error
+	// Add stores blocks for the next Compare, and the marks of their pages, durably.
+	Add(blocks []catalogue.Block, marks []catalogue.GroupMarks, pause catalogue.Pause) error
+	// Compare asks the judge about each added block whose key it knows. After an error it will ask again.
+	Compare(judge catalogue.Judge, pause catalogue.Pause) error
+	// Waiting is the number of blocks for the next Compare.
+	Waiting() int64
 	// Reset empties it.
 	Reset() error
 	// Bytes is its size on disk.

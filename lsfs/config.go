@@ -44,7 +44,7 @@ type Config struct {
 	IndexBytes int64
 
 	// Catalogue is the directory of the complete catalogue of fingerprints, on a local file system beside the pool.
-	// It takes up to 64 bytes for each stored block. It may be deleted while the store is not open. Empty: duplicates
+	// It takes 16 to 40 bytes for each stored block. It may be deleted while the store is not open. Empty: duplicates
 	// that the index missed are not merged later.
 	Catalogue string
 	// MergeInterval is how often duplicates are searched in the background, if anything was stored. Default one hour;

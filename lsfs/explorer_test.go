@@ -881,7 +881,7 @@ func (d *driver) step() error {
 		return nil
 	case k < 68:
 		say("merge duplicates")
-		if err := mergePass(context.Background(), d.s, mapCatalogue{}); !errors.Is(err, errCrowded) {
+		if err := mergePass(context.Background(), d.s, &mapCatalogue{}); !errors.Is(err, errCrowded) {
 			return err
 		}
 		return nil

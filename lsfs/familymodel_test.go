@@ -194,7 +194,7 @@ func (x *clan) step() {
 		x.storeTwice()
 	case k == 8:
 		x.forget()
-		x.must(mergePass(ctx, x.s, mapCatalogue{}))
+		x.must(mergePass(ctx, x.s, &mapCatalogue{}))
 	default:
 		x.batch()
 	}

@@ -293,7 +293,7 @@ func TestLostIsNotShared(t *testing.T) {
 	}
 	// The hourly merge of equal blocks does not try to read the lost ones either.
 	before := s.Stats().ChecksumErrors
-	if err := mergePass(context.Background(), s, mapCatalogue{}); err != nil || s.Stats().ChecksumErrors != before {
+	if err := mergePass(context.Background(), s, &mapCatalogue{}); err != nil || s.Stats().ChecksumErrors != before {
 		t.Errorf("%v, %d checksum errors after %d", err, s.Stats().ChecksumErrors, before)
 	}
 	mustClose(t, s)

@@ -17,32 +17,39 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// mapCatalogue is a catalogue that forgets at the end of the process, and marks at once.
-type mapCatalogue map[dedup.Fingerprint]uint64
+// mapCatalogue is a catalogue for one pass, without files.
+type mapCatalogue struct{ waiting []catalogue.Block }
 
-func (c mapCatalogue) Lookup(list []catalogue.Block, f func(i int, ref uint64, found bool)) error {
-	for i := range list {
-		ref, ok := c[list[i].Fingerprint]
-		f(i, ref, ok)
-	}
+func (c *mapCatalogue) Add(blocks []catalogue.Block, _ []catalogue.GroupMarks, _ catalogue.Pause) error {
+	c.waiting = append(c.waiting, blocks...)
 	return nil
 }
 
-func (c mapCatalogue) Put(list []catalogue.Block) error {
-	for _, e := range list {
-		c[e.Fingerprint] = e.Ref
+func (c *mapCatalogue) Compare(judge catalogue.Judge, _ catalogue.Pause) (err error) {
+	known, blocks := map[catalogue.Key]uint64{}, c.waiting
+	c.waiting = nil
+	for _, b := range blocks {
+		replaces := known[b.Key] == 0
+		if !replaces {
+			if replaces, err = judge.Replaces(known[b.Key], b); err != nil {
+				return err
+			}
+		}
+		if replaces {
+			known[b.Key] = b.Ref
+		}
 	}
-	return nil
+	return judge.Finish()
 }
 
-func (mapCatalogue) Marks(_ uint64, dst *[catalogue.MarksPerGroup]catalogue.Mark) error {
+func (*mapCatalogue) Marks(_ uint64, dst *[catalogue.MarksPerGroup]catalogue.Mark) error {
 	clear(dst[:])
 	return nil
 }
-func (mapCatalogue) PutMarks([]catalogue.GroupMarks) error { return nil }
-func (c mapCatalogue) Reset() error                        { clear(c); return nil }
-func (mapCatalogue) Bytes() int64                          { return 0 }
-func (mapCatalogue) Close() error                          { return nil }
+func (c *mapCatalogue) Waiting() int64 { return int64(len(c.waiting)) }
+func (c *mapCatalogue) Reset() error   { c.waiting = nil; return nil }
+func (*mapCatalogue) Bytes() int64     { return 0 }
+func (*mapCatalogue) Close() error     { return nil }
 
 // unindex takes a fingerprint out of the index, as another one might have.
 func unindex(s *Store, fp *dedup.Fingerprint) {
@@ -132,11 +139,11 @@ func TestMergeWhatWasForgotten(t *testing.T) {
 	}
 	check()
 	mustClose(t, s)
-	tables, err := filepath.Glob(filepath.Join(dir, "*", "*.sst"))
-	if err != nil || len(tables) == 0 {
-		t.Fatal(tables, err)
+	runs, err := filepath.Glob(filepath.Join(dir, "*", "known-*"))
+	if err != nil || len(runs) == 0 {
+		t.Fatal(runs, err)
 	}
-	for _, path := range tables {
+	for _, path := range runs {
 		if err := os.Truncate(path, 100); err != nil {
 			t.Fatal(err)
 		}
@@ -180,7 +187,7 @@ func TestMergeShared(t *testing.T) {
 	if n := s.stored.Load(); n != 1203 {
 		t.Fatal(n)
 	}
-	if err := mergePass(ctx, s, mapCatalogue{}); err != nil {
+	if err := mergePass(ctx, s, &mapCatalogue{}); err != nil {
 		t.Fatal(err)
 	}
 	if n := s.stored.Load(); n != 603 {
@@ -265,7 +272,7 @@ func TestMergeBesideOperations(t *testing.T) {
 							unindex(s, &fp)
 						}
 					}
-					if err := mergePass(ctx, s, mapCatalogue{}); err != nil {
+					if err := mergePass(ctx, s, &mapCatalogue{}); err != nil {
 						t.Error(err)
 						return
 					}
@@ -347,11 +354,12 @@ func TestMergeLeavesDamage(t *testing.T) {
 		if err != nil || n != 2 {
 			t.Fatal(n, err)
 		}
-		if err := mergePass(context.Background(), s, mapCatalogue{}); err != nil {
+		cat := &mapCatalogue{}
+		if err := mergePass(context.Background(), s, cat); err != nil {
 			t.Fatal(err)
 		}
-		if n := s.stored.Load(); n != 2 {
-			t.Fatalf("%d blocks are stored, want 2", n)
+		if n := s.stored.Load(); n != 2 || cat.Waiting() != 1 {
+			t.Fatalf("%d blocks are stored, want 2; %d wait for the next pass, want 1", n, cat.Waiting())
 		}
 		if report, err := s.Check(context.Background()); err != nil || !report.OK() {
 			t.Fatal(report, err)

@@ -6,8 +6,7 @@ import (
 )
 
 // markPage returns the mark of an identity page, and the entries that are new since an earlier mark: bit i is entry i.
-// Only these need a lookup in the catalogue. A random write changes one entry of 64, and a lookup costs half as much as
-// the write.
+// Only these are added to the catalogue: a random write changes one entry of 64.
 //
 // A slot that is given out again gets a higher generation than all others on its page. That does not hold across a
 // salvage, which numbers the blocks anew. The bits of the fingerprints reveal this, and then all entries count as new.

@@ -6,7 +6,6 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/catalogue"
 	"github.com/twinsan/twinsan/vol"
 )
@@ -65,33 +64,116 @@ func TestMergeDistrustsForeignMarks(t *testing.T) {
 	}
 }
 
-// endingCatalogue ends a pass once it has stored marks.
-type endingCatalogue struct{ fingerprintCatalogue }
-
-func (c endingCatalogue) PutMarks(list []catalogue.GroupMarks) error {
-	return errors.Join(c.fingerprintCatalogue.PutMarks(list), context.Canceled)
-}
-
-// TestMergeResumesPairs: the next pass looks again at the pairs that a pass has found and not merged, and at no others.
-func TestMergeResumesPairs(t *testing.T) {
-	oneClient(t)
-	t.Parallel()
-	const blocks, twice = 1000, 10
+// startTwice is startCatalogued, after which the patterns from 500 on are stored once more behind the blocks.
+func startTwice(t *testing.T, blocks, twice int) (*Store, *client, vol.Seq) {
+	t.Helper()
 	s, c, seq := startCatalogued(t, t.TempDir(), 1, blocks)
-	defer mustClose(t, s)
 	for n := range uint64(twice) {
-		fp := dedup.NewReducer(s.cfg.Key).Fingerprint(small(500 + n))
+		fp := c.red.Fingerprint(small(500 + n))
 		unindex(s, &fp)
 	}
-	putRun(c, 1, seq, blocks, 500, twice)
+	return s, c, putRun(c, 1, seq, vol.BlockNo(blocks), 500, twice)
+}
+
+// pausedCatalogue is a catalogue that calls a function when a pass has found all pairs.
+type pausedCatalogue struct {
+	fingerprintCatalogue
+	catalogue.Judge
+	found func() error
+}
+
+func (m pausedCatalogue) Compare(judge catalogue.Judge, pause catalogue.Pause) error {
+	m.Judge = judge
+	return m.fingerprintCatalogue.Compare(m, pause)
+}
+
+func (m pausedCatalogue) Finish() error {
+	if err := m.found(); err != nil {
+		return err
+	}
+	return m.Judge.Finish()
+}
+
+// passWithPause runs a pass with a pausedCatalogue over the store's own.
+func passWithPause(t *testing.T, s *Store, found func() error) error {
+	t.Helper()
 	cat, err := s.rooms().merger.open()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(mergePass(t.Context(), s, endingCatalogue{cat}), cat.Close()); !errors.Is(err, context.Canceled) {
+	return errors.Join(mergePass(t.Context(), s, pausedCatalogue{fingerprintCatalogue: cat, found: found}), cat.Close())
+}
+
+// TestMergeResumesPairs: the next pass merges the pairs that a stopped pass has found.
+func TestMergeResumesPairs(t *testing.T) {
+	oneClient(t)
+	t.Parallel()
+	const blocks, twice = 1000, 10
+	s, _, _ := startTwice(t, blocks, twice)
+	defer mustClose(t, s)
+	if err := passWithPause(t, s, func() error { return context.Canceled }); !errors.Is(err, context.Canceled) {
 		t.Fatal(err)
 	}
-	if got := mustMerge(t, s); got.Looked != twice || got.Blocks != twice {
-		t.Errorf("%+v, want %d blocks looked up and merged", got, twice)
+	if got := mustMerge(t, s); got.Looked != blocks+twice || got.Blocks != twice {
+		t.Errorf("%+v, want each block looked up once, and %d merged", got, twice)
 	}
+	if got := mustMerge(t, s); got.Looked != 0 {
+		t.Errorf("again: %+v", got)
+	}
+}
+
+// TestMergeOutlivesPartner: one block of each pair dies before the two are merged. The other one takes its place in the
+// catalogue, and only if it was the new one does the next pass look at it again.
+func TestMergeOutlivesPartner(t *testing.T) {
+	oneClient(t)
+	t.Parallel()
+	const blocks, twice = 1000, 10
+	for dying, again := range map[vol.BlockNo]int64{499: twice, blocks: 0} {
+		s, c, seq := startTwice(t, blocks, twice)
+		err := passWithPause(t, s, func() error {
+			c.must(&Op{Kind: OpUnmap, Volume: 1, ID: vol.OpID{Epoch: 1, Seq: seq}, Start: dying, Count: twice})
+			return nil
+		})
+		if got := mustMerge(t, s); err != nil || got.Looked != again || got.Found != 0 {
+			t.Errorf("block %d dies: %v, then %+v; want %d looked up", dying, err, got, again)
+		}
+		for n := range uint64(twice) {
+			fp := c.red.Fingerprint(small(500 + n))
+			unindex(s, &fp)
+		}
+		putRun(c, 1, seq+1, blocks+100, 500, twice)
+		if got := mustMerge(t, s); got.Blocks != twice {
+			t.Errorf("block %d dies, and comes a third time: %+v", dying, got)
+		}
+		mustClose(t, s)
+	}
+}
+
+// TestMergeDistrustsKeys: two blocks with one key and different contents stay apart, and no later pass tries again.
+func TestMergeDistrustsKeys(t *testing.T) {
+	oneClient(t)
+	t.Parallel()
+	s, c, _ := startCatalogued(t, t.TempDir(), 1, 2)
+	defer mustClose(t, s)
+	mustMerge(t, s)
+	fp := c.red.Fingerprint(small(1))
+	other, err := s.Volume(1).locate(1, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cat, err := s.rooms().merger.open()
+	if err != nil {
+		t.Fatal(err)
+	}
+	wrong := []catalogue.Block{{Key: catalogue.KeyOf(&fp), Ref: uint64(other.bid)}}
+	if err := errors.Join(cat.Add(wrong, nil, t.Context().Err), cat.Close()); err != nil {
+		t.Fatal(err)
+	}
+	if got := mustMerge(t, s); got.Found != 1 || got.Blocks != 0 {
+		t.Errorf("%+v, want a pair that is not merged", got)
+	}
+	if got := mustMerge(t, s); got.Looked != 0 {
+		t.Errorf("again: %+v", got)
+	}
+	mustEqualAs(t, s.Volume(1), []uint64{1, 2}, small)
 }

@@ -236,9 +236,9 @@ func mergePass(ctx context.Context, s *Store, c fingerprintCatalogue) error {
 		}
 	}
 	f := &mergeRun{
-		core: core{s}, merger: &s.rooms().merger, news: s.news, cat: c, refsMax: s.refsMax - mergesMax,
+		ctx: ctx, core: core{s}, merger: &s.rooms().merger, news: s.news, cat: c, refsMax: s.refsMax - mergesMax,
 		portion: s.cfg.portions.merges, stop: s.stop,
 		pairs: make(map[BID]pair), limit: int(min(max(s.cfg.MetadataBytes/pairsPer, pairsMin), pairsMax)),
 	}
-	return f.run(ctx)
+	return f.run()
 }

@@ -2,7 +2,7 @@ package catalogue
 
 import "encoding/binary"
 
-// Mark says which entries of a page of identities were looked up. The zero value means none.
+// Mark says which entries of a page of identities were added. The zero value means none.
 //
 // It is stored as slots u64, bits u64, newest u16, little endian.
 type Mark struct {
@@ -13,7 +13,7 @@ type Mark struct {
 
 const markBytes = 18
 
-// MarksPerGroup is the number of marks that the catalogue keeps as one value.
+// MarksPerGroup is the number of marks that the catalogue keeps as one record.
 const MarksPerGroup = 32
 
 // GroupMarks are the marks of one group.
@@ -22,22 +22,21 @@ type GroupMarks struct {
 	Marks [MarksPerGroup]Mark
 }
 
-func encodeMarks(marks *[MarksPerGroup]Mark) []byte {
-	le, v := binary.LittleEndian, make([]byte, 0, MarksPerGroup*markBytes)
-	for _, m := range marks {
-		v = le.AppendUint16(le.AppendUint64(le.AppendUint64(v, m.Slots), m.Bits), m.Newest)
+// groupBytes is the length of a group's record: its number u64, then its marks.
+const groupBytes = keyBytes + MarksPerGroup*markBytes
+
+func appendMarks(record []byte, g *GroupMarks) []byte {
+	le := binary.LittleEndian
+	record = le.AppendUint64(record, g.Group)
+	for _, m := range g.Marks {
+		record = le.AppendUint16(le.AppendUint64(le.AppendUint64(record, m.Slots), m.Bits), m.Newest)
 	}
-	return v
+	return record
 }
 
-// parseMarks returns zero marks for a value of another length, such as the digests that the first release keeps.
-func parseMarks(v []byte) (marks [MarksPerGroup]Mark) {
-	if len(v) != MarksPerGroup*markBytes {
-		return marks
+func parseMarks(dst *[MarksPerGroup]Mark, record []byte) {
+	for i := range dst {
+		le, m := binary.LittleEndian, record[keyBytes+i*markBytes:]
+		dst[i] = Mark{le.Uint64(m), le.Uint64(m[8:]), le.Uint16(m[16:])}
 	}
-	for i := range marks {
-		le, m := binary.LittleEndian, v[i*markBytes:]
-		marks[i] = Mark{le.Uint64(m), le.Uint64(m[8:]), le.Uint16(m[16:])}
-	}
-	return marks
 }

@@ -81,7 +81,7 @@ var allowed = map[string][]string{
 	"lsfs/tour":      {"vol"},
 	"lsfs/pages":     {"lsfs/format", "lsfs/device", "prefetch"},
 	"lsfs/disks":     {"lsfs/format", "lsfs/device", "dedup", "prefetch"},
-	"lsfs/catalogue": {"dedup"},
+	"lsfs/catalogue": {"dedup", "durable"},
 	"lsfs/format":    {"dedup"},
 	"lsfs/device":    {"durable"},
 
@@ -235,7 +235,6 @@ func TestOutsideModulesStayInTheirRooms(t *testing.T) {
 		"github.com/hashicorp/raft": {"server/cluster", "server/cluster/raftstore"},
 		"google.golang.org/grpc":    {"api", "api/rest", "api/v1", "api/apitest", "cmd/twinsan", "web"},
 		"github.com/spf13/cobra":    {"cmd/twinsan"},
-		"github.com/dgraph-io":      {"lsfs/catalogue", "server"},
 	}
 	for _, p := range list(t) {
 		from, _ := short(p.ImportPath)

@@ -9,6 +9,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // searches measures the passes that search for duplicates: the first one, and those after random writes.
@@ -34,7 +36,8 @@ func searches(args []string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, stop()) }()
-	fmt.Println("| blocks written | looked up | seconds | CPU for a written block, us |\n| ---: | ---: | ---: | ---: |")
+	fmt.Println("| blocks written | looked up | seconds | for each written block: CPU, us | bytes written to disk |")
+	fmt.Println("| ---: | ---: | ---: | ---: | ---: |")
 	if err := search(y, int64(c.blocks)); err != nil {
 		return err
 	}
@@ -46,12 +49,21 @@ func searches(args []string) (err error) {
 
 // search prints the row of one pass.
 func search(y *synthetic, written int64) error {
-	began, cpu := time.Now(), processCPU()
+	began, cpu, bytes := time.Now(), processCPU(), processWritten()
 	y.StartMerge()
 	if err := y.WaitMerge(context.Background()); err != nil {
 		return err
 	}
-	fmt.Printf("| %d | %d | %.1f | %.1f |\n", written, y.Merge().Last.Looked, time.Since(began).Seconds(),
-		(processCPU()-cpu).Seconds()*1e6/float64(written))
+	fmt.Printf("| %d | %d | %.1f | %.1f | %d |\n", written, y.Merge().Last.Looked, time.Since(began).Seconds(),
+		(processCPU()-cpu).Seconds()*1e6/float64(written), (processWritten()-bytes)/written)
 	return nil
+}
+
+// processWritten returns the bytes that this process has written to disks. Files in RAM do not count.
+func processWritten() int64 {
+	var u unix.Rusage
+	if unix.Getrusage(unix.RUSAGE_SELF, &u) != nil {
+		return 0
+	}
+	return u.Oublock * 512
 }
