@@ -9,13 +9,14 @@ import (
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/catalogue"
 	"github.com/twinsan/twinsan/lsfs/format"
+	"github.com/twinsan/twinsan/lsfs/pages"
 	"github.com/twinsan/twinsan/vol"
 )
 
 // A pass has three parts. The last two alternate when there are many duplicates.
 //
 // The first part walks the identity pages, and adds the new identities to the catalogue. It skips those that an earlier
-// pass has added: the catalogue keeps a mark for each page.
+// pass has added: the catalogue keeps a mark for each page. A page that has not changed since its mark is not read.
 //
 // In the second part the catalogue compares the added identities with those that it knows. If it has the key of one
 // with another identity that is alive, the two are a pair.
@@ -28,7 +29,7 @@ import (
 const (
 	// gatherMax is how many identities are added at once: 16 MiB.
 	gatherMax = 1 << 20
-	// groupsMax bounds the groups of marks that wait for that: 9 MiB (BOUNDED).
+	// groupsMax bounds the groups of marks that wait for that: 11 MiB (BOUNDED).
 	groupsMax = 16 << 10
 	// pairsPer is how many bytes of RAM for metadata allow one pair. A pair takes some 56 bytes.
 	pairsPer = 1024
@@ -68,7 +69,7 @@ type mergeStore interface {
 	identityGroups() iter.Seq[uint64]
 	identityPageCount() uint64
 	entry(b BID, e *format.Entry, f func()) (alive bool, err error)
-	peekEntries(low, end uint64, use func(first uint64, page []byte)) error
+	peekWanted(low, end uint64, wanted pages.Wanted, use func(first uint64, page []byte)) error
 	holders() []*Volume
 	leafWalk(throttle readThrottle, f func(v vol.ID, first uint64, leaf uint32, data []byte)) *leafWalk
 	readBlocks(ctx context.Context, list []BID, want func(e *format.Entry) bool,
@@ -124,10 +125,17 @@ func (f *mergeRun) gather(low uint64) error {
 		return err
 	}
 	before, was := len(f.list), g.Marks
-	err := f.core.peekEntries(low, low+groupSlots, func(first uint64, page []byte) {
+	place := func(first uint64) uint64 { return first / format.EntriesPerPage % fillPages }
+	var stamps [fillPages]uint32
+	changed := func(first uint64, stamp pages.Stamp) bool {
 		f.pages++
-		mark := &g.Marks[first/format.EntriesPerPage%fillPages]
+		stamps[place(first)] = uint32(stamp)
+		return stamp == 0 || uint32(stamp) != was[place(first)].Stamp
+	}
+	err := f.core.peekWanted(low, low+groupSlots, changed, func(first uint64, page []byte) {
+		mark := &g.Marks[place(first)]
 		now, fresh := markPage(page, *mark)
+		now.Stamp = stamps[place(first)]
 		for *mark = now; fresh != 0; fresh &= fresh - 1 {
 			i := bits.TrailingZeros64(fresh)
 			e := format.EntryAt(page, i)

@@ -5,6 +5,7 @@ import (
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/format"
+	"github.com/twinsan/twinsan/lsfs/pages"
 )
 
 // preloadFrom is the number of pages from which on a start reads them ahead. Operations read fewer in a moment.
@@ -80,7 +81,12 @@ const fillPages = 32
 
 // peekEntries calls use for the identity pages of slots [low, end), at most fillPages: see pages.Pager.Peek.
 func (s *state) peekEntries(low, end uint64, use func(first uint64, page []byte)) error {
-	return s.pg.Peek(&s.identities, low, end, use)
+	return s.peekWanted(low, end, func(uint64, pages.Stamp) bool { return true }, use)
+}
+
+// peekWanted is peekEntries for some of the pages.
+func (s *state) peekWanted(low, end uint64, wanted pages.Wanted, use func(first uint64, page []byte)) error {
+	return s.pg.Peek(&s.identities, low, end, wanted, use)
 }
 
 // indexPage inserts the live entries of a page, except those of lost blocks: the index may have an equal, intact

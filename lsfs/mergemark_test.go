@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/twinsan/twinsan/lsfs/catalogue"
+	"github.com/twinsan/twinsan/lsfs/format"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -21,6 +22,15 @@ func startCatalogued(t *testing.T, dir string, first uint64, blocks int) (*Store
 	mustCreate(t, s, 1, 2*uint64(blocks))
 	c := newClient(t, s)
 	return s, c, putRun(c, 1, 1, 0, first, blocks)
+}
+
+// storeAndEvict leaves no page in RAM.
+func storeAndEvict(t *testing.T, s *Store) {
+	t.Helper()
+	if err := s.checkpoint(); err != nil {
+		t.Fatal(err)
+	}
+	evict(s)
 }
 
 // TestMergeLooksUpNewBlocks: after random overwrites a pass looks up exactly the new blocks, also those in slots that
@@ -43,9 +53,43 @@ func TestMergeLooksUpNewBlocks(t *testing.T) {
 				written[at+i] = true
 			}
 		}
+		if round > 1 { // else the changes are only in RAM
+			storeAndEvict(t, s)
+		}
 		if got := mustMerge(t, s); got.Looked != int64(len(written)) {
 			t.Errorf("round %d: %d blocks are looked up, %d are new", round, got.Looked, len(written))
 		}
+	}
+}
+
+// TestMergeReadsChangedPages: a pass reads only the pages of identities that have changed since the last one, whether
+// they were written anew or have got patches.
+func TestMergeReadsChangedPages(t *testing.T) {
+	oneClient(t)
+	t.Parallel()
+	const blocks = 200 * format.EntriesPerPage
+	s, c, seq := startCatalogued(t, t.TempDir(), 1, blocks)
+	defer mustClose(t, s)
+	pass := func() (looked, read int64) {
+		storeAndEvict(t, s)
+		disk := s.segs.Disks()[0]
+		before := disk.Usage().Reads
+		return mustMerge(t, s).Looked, disk.Usage().Reads - before
+	}
+	if looked, read := pass(); looked != blocks || read < 200/fillPages {
+		t.Fatalf("at first %d blocks are looked up with %d reads", looked, read)
+	}
+	for round := range int64(4) {
+		for i := range round {
+			seq = putRun(c, 1, seq, vol.BlockNo(i*3*groupSlots/2), blocks+uint64(seq), 1)
+		}
+		// An old identity and its successor may be on two pages, and one page is above all of them.
+		if looked, read := pass(); looked != round || read > 2*round+1 {
+			t.Errorf("after %d writes %d blocks are looked up with %d reads", round, looked, read)
+		}
+	}
+	if s.pg.Patches.Pages() == 0 {
+		t.Error("no page has patches")
 	}
 }
 

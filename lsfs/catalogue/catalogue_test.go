@@ -82,7 +82,7 @@ func (r *rig) add(n int, keys, groups uint64) {
 	var marks []GroupMarks
 	for g := range groups {
 		if r.rng.IntN(2) == 0 {
-			r.marks[g] = Mark{r.rng.Uint64(), r.rng.Uint64(), uint16(r.rng.Uint32())}
+			r.marks[g] = Mark{r.rng.Uint64(), r.rng.Uint64(), r.rng.Uint32(), uint16(r.rng.Uint32())}
 			marks = append(marks, GroupMarks{g, [MarksPerGroup]Mark{MarksPerGroup - 1: r.marks[g]}})
 		}
 	}

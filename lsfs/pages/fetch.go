@@ -1,9 +1,6 @@
 package pages
 
-import (
-	"cmp"
-	"slices"
-)
+import "slices"
 
 // FaultAll is Fault for many pages. It sorts and compacts ids. The caller has the committing role.
 func (pg *Pager) FaultAll(ids []uint32, hold bool) error {
@@ -108,59 +105,4 @@ func (pg *Pager) readMany(m *many, ids []uint32, hold bool) (all bool) {
 		}
 	}
 	return all && len(m.got) == wanted
-}
-
-// Peek calls use for the identity pages of slots [low, end) of a tree, in any order; they are at most manyMax. It reads
-// missing pages into its own buffer, so it evicts no page for them, and skips damaged ones. A page that it has read may
-// be out of date when use gets it. Peek takes the lock itself; for a resident page use runs under it.
-func (pg *Pager) Peek(t *Tree, low, end uint64, use func(first uint64, page []byte)) error {
-	m := pg.fetcher()
-	defer func() { pg.fetchers <- m }()
-	return pg.peek(m, t, low, end, use)
-}
-
-func (pg *Pager) peek(m *many, t *Tree, low, end uint64, use func(first uint64, page []byte)) (err error) {
-	firsts := make(map[uint32]uint64)
-	for slot := low; slot < end && err == nil; {
-		pg.mu.RLock()
-		leaf, missing, span, _ := pg.LeafAt(*t, EntryShift, slot)
-		if leaf != 0 && pg.Resident(leaf) {
-			use(slot, pg.Data(leaf))
-		} else if leaf != 0 && m.add(pg, leaf) {
-			firsts[leaf] = slot
-		}
-		pg.mu.RUnlock()
-		if missing != 0 {
-			err = pg.Fault(missing, false)
-		} else {
-			slot = NextSpan(slot, max(span, EntryShift))
-		}
-	}
-	m.plan(pg.disks)
-	pg.disks.ReadBatch(m.batch)
-	m.retry(pg.disks)
-	var again []uint64
-	m.finish(pg.disks, func(p standing, content []byte) {
-		if pg.update(p, content) {
-			use(firsts[p.id], content)
-		} else {
-			again = append(again, firsts[p.id])
-		}
-	})
-	for _, slot := range again {
-		err = cmp.Or(err, pg.peek(m, t, slot, slot+1, use))
-	}
-	return err
-}
-
-// update applies the patches of a page that was read. It returns false if the page is no longer missing at that place:
-// its patches may be gone then. It takes the lock itself.
-func (pg *Pager) update(p standing, stored []byte) bool {
-	pg.mu.RLock()
-	defer pg.mu.RUnlock()
-	if !pg.stands(p) {
-		return false
-	}
-	pg.Patches.Apply(p.id, stored)
-	return true
 }

@@ -120,7 +120,7 @@ func TestPeek(t *testing.T) {
 	peek := func(without ...uint64) {
 		t.Helper()
 		var seen, want []uint64
-		err := w.Peek(&w.tree, 1<<EntryShift, leaves<<EntryShift, func(first uint64, page []byte) {
+		err := w.Peek(&w.tree, 1<<EntryShift, leaves<<EntryShift, anyPage, func(first uint64, page []byte) {
 			if seen = append(seen, first>>EntryShift); format.Word(page, 0) != first>>EntryShift+1 {
 				t.Errorf("slot %d has the content of leaf %d", first, format.Word(page, 0)-1)
 			}
@@ -140,3 +140,5 @@ func TestPeek(t *testing.T) {
 	w.disk.bad = w.Entry(w.leaves[unreadable]).Addr
 	peek(damaged, unreadable)
 }
+
+func anyPage(uint64, Stamp) bool { return true }

@@ -104,7 +104,7 @@ func (x *patching) mustHold(pg *Pager, tree Tree, want map[uint64]format.Line) {
 	x.t.Helper()
 	have := map[uint64]format.Line{}
 	for low := uint64(0); low < x.leaves; low += manyMax {
-		x.must(pg.Peek(&tree, low<<EntryShift, (low+manyMax)<<EntryShift, func(first uint64, page []byte) {
+		x.must(pg.Peek(&tree, low<<EntryShift, (low+manyMax)<<EntryShift, anyPage, func(first uint64, page []byte) {
 			for i := range format.EntriesPerPage {
 				if line := *format.LineAt(page, i); line != (format.Line{}) {
 					have[first+uint64(i)] = line

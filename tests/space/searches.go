@@ -20,7 +20,7 @@ func searches(args []string) (err error) {
 	gib := f.Uint64("gib", 32, "size of the volume")
 	c := overwriting{scale: 1, together: syntheticDepth, rng: rand.New(rand.NewPCG(1, 1))}
 	f.Int64Var(&c.ram, "metadata", 1024, "RAM for metadata, in MiB")
-	f.Int64Var(&c.count, "writes", 100_000, "overwrites between two passes")
+	f.Int64Var(&c.count, "writes", 100_000, "overwrites between two passes; a hundredth of them before the last two")
 	f.StringVar(&c.profile, "cpuprofile", "", "file for a CPU profile of the passes")
 	_ = f.Parse(args)
 	c.path, c.catalogue, c.blocks = filepath.Join(*dir, "searches"), filepath.Join(*dir, "catalogue"), *gib<<18
@@ -38,13 +38,16 @@ func searches(args []string) (err error) {
 	defer func() { err = errors.Join(err, stop()) }()
 	fmt.Println("| blocks written | looked up | seconds | for each written block: CPU, us | bytes written to disk |")
 	fmt.Println("| ---: | ---: | ---: | ---: | ---: |")
-	if err := search(y, int64(c.blocks)); err != nil {
-		return err
+	err = search(y, int64(c.blocks))
+	for _, n := range []int64{c.count, c.count, max(c.count/100, 1), max(c.count/100, 1)} {
+		if err == nil {
+			err = c.overwrite(y, n)
+		}
+		if err == nil {
+			err = search(y, n)
+		}
 	}
-	if err := c.overwrite(y, c.count); err != nil {
-		return err
-	}
-	return search(y, c.count)
+	return err
 }
 
 // search prints the row of one pass.
