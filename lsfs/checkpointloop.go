@@ -25,7 +25,7 @@ func (c *checkpointer) loop() {
 			c.writeCut()
 		case <-tick.C:
 			if cuts, _ := c.numbers(); t.due(cuts, c.backlog.bytes.Load()) &&
-				(t.affords(c.rootBytes.Load()) || c.frees()) {
+				(t.affords(c.rootBytes.Load()) || c.room.frees()) {
 				c.askIfUseful()
 			}
 			c.discards.tick()
@@ -43,17 +43,9 @@ func (c *checkpointer) loop() {
 // askIfUseful asks for a checkpoint that nobody waits for, if it would save or free anything. While no segment is
 // freed, checkpoints only take space. The length of the log asks for enough of them then.
 func (c *checkpointer) askIfUseful() {
-	halted := c.s.doubts.low.Load()
-	if c.changed.Load() && !(halted && c.room.short()) || !halted && c.pages.Spared() > 0 || c.frees() {
+	if c.changed.Load() && !(c.s.doubts.low.Load() && c.room.short()) || c.room.reclaimable() {
 		c.askForCut()
 	}
-}
-
-// frees says whether checkpoints would free much more than their own roots take. The root of a large pool fills
-// segments, so those of old roots are always on their way to be free.
-func (c *checkpointer) frees() bool {
-	returning := int64(c.s.segs.Returning()) * int64(c.s.segs.Bytes)
-	return !c.s.doubts.low.Load() && 2*tightRounds*c.rootBytes.Load() < returning
 }
 
 // ticks decides at each end of the interval whether time alone is a reason for a checkpoint. It is while operations

@@ -78,7 +78,7 @@ func TestIdleStoreFrees(t *testing.T) {
 }
 
 // TestLargePoolRests: a root that fills segments is written rarely beside heartbeats, and not at all without hosts.
-// Space that hosts give back is freed as soon as in a small pool.
+// Space that hosts give back is freed as soon as in a small pool, if it is more than a few roots take.
 func TestLargePoolRests(t *testing.T) {
 	oneClient(t)
 	t.Parallel()
@@ -108,6 +108,9 @@ func TestLargePoolRests(t *testing.T) {
 		checkpoints(ticksMost, idle)
 		if n := checkpoints(2*ticksMost, idle); n != 0 {
 			t.Errorf("%d checkpoints of an idle store", n)
+		}
+		if s.segs.Returning() == 0 || s.reclaimable() { // the cleaner of a full pool would wait for them
+			t.Errorf("%d segments of old roots count as room: %v", s.segs.Returning(), s.reclaimable())
 		}
 		free := s.Room().Free
 		c.must(&Op{Kind: OpUnmap, Volume: 1, ID: vol.OpID{Epoch: 1, Seq: seq + 1}, Count: blocks})

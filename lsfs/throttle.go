@@ -233,9 +233,16 @@ func (r *room) opening(rest int64) int {
 	return int(r.state.segs.Bytes)
 }
 
-// reclaimable says whether checkpoints alone can make room: they free a segment, or the room for spared pages.
+// reclaimable says whether checkpoints alone can make room: they free segments, or the room for spared pages.
 func (r *room) reclaimable() bool {
-	return !r.state.doubts.low.Load() && (r.cut.Spared() > 0 || r.state.segs.Returning() > 0)
+	return r.frees() || !r.state.doubts.low.Load() && r.cut.Spared() > 0
+}
+
+// frees says whether checkpoints would free much more than their own roots take. The root of a large pool fills
+// segments, so those of old roots are always on their way to be free.
+func (r *room) frees() bool {
+	returning := int64(r.state.segs.Returning()) * int64(r.state.segs.Bytes)
+	return !r.state.doubts.low.Load() && 2*tightRounds*r.rootBytes.Load() < returning
 }
 
 // roomToShed is how many map leaves can be shed with the room that there is, but not above most.
