@@ -3,7 +3,6 @@ package pages
 import (
 	"fmt"
 	"slices"
-	"sync"
 
 	"github.com/twinsan/twinsan/lsfs/format"
 )
@@ -151,11 +150,8 @@ func (pg *Pager) ClearTable() {
 // and of each double; take returns false if no page can be there.
 func (pg *Pager) LoadPages(amendments []format.Amendment, take func(format.Addr) bool) error {
 	pg.Amendments.load(amendments, &pg.table)
-	var begins []uint16
-	var unchained error
-	var chaining sync.WaitGroup // it sets only the chains of the pages, and the loop below all else
-	chaining.Go(func() { begins, unchained = pg.Patches.loadChains() })
-	defer chaining.Wait()
+	chains := pg.Patches.beginChains() // it sets only the chains of the pages, and the loop below all else
+	defer chains()
 	var all, identities int64
 	for id := uint32(1); id < pg.n; id++ {
 		e := pg.entry(id)
@@ -181,8 +177,9 @@ func (pg *Pager) LoadPages(amendments []format.Amendment, take func(format.Addr)
 	}
 	pg.nAlive.Add(all)
 	pg.nEntries.Add(identities)
-	if chaining.Wait(); unchained != nil {
-		return unchained
+	begins, err := chains()
+	if err != nil {
+		return err
 	}
 	if err := pg.Patches.endLoad(begins); err != nil {
 		return err

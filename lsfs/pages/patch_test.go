@@ -344,3 +344,17 @@ func TestLoadBadPatches(t *testing.T) {
 		}
 	}
 }
+
+// TestLoadPanicsInCaller: a start recovers from a panic while it loads a root, but only on its own goroutine.
+func TestLoadPanicsInCaller(t *testing.T) {
+	pg := New(&sync.RWMutex{}, &memory{}, 0)
+	defer pg.Close()
+	// The page of patches is never loaded. The many pages give the other goroutine time to come to it first.
+	pg.Load(&format.Root{Pages: 1 << 20, Patches: make([]format.Extent, 1), Doubles: make([]format.Addr, 1)})
+	defer func() {
+		if recover() == nil {
+			t.Error("no panic")
+		}
+	}()
+	t.Error(pg.LoadPages(nil, func(format.Addr) bool { return true }))
+}

@@ -2,6 +2,7 @@ package pages
 
 import (
 	"fmt"
+	"sync"
 
 	"github.com/twinsan/twinsan/lsfs/format"
 )
@@ -29,10 +30,23 @@ func (ps *Patches) loadPage(j int, content []byte, damaged bool) {
 	}
 }
 
+// beginChains runs loadChains on another goroutine, and returns a function that waits for its result. A panic becomes
+// one of that function's caller: a start then tries the previous root.
+func (ps *Patches) beginChains() (wait func() (begins []uint16, err error)) {
+	wait = sync.OnceValues(ps.loadChains)
+	go func() {
+		defer func() { _ = recover() }() // each later call panics with the same value
+		_, _ = wait()
+	}()
+	return wait
+}
+
 // loadChains gives each page its chain from the loaded ring. It returns for each page the page of the ring on which the
 // chain begins, counted from 1. That is 0 if the chain begins before the ring, which only void chains may.
 func (ps *Patches) loadChains() (begins []uint16, err error) {
-	begins = make([]uint16, ps.pg.n)
+	if len(ps.pages) > 0 {
+		begins = make([]uint16, ps.pg.n)
+	}
 	for i := range ps.pages {
 		ps.end = ps.first + uint64(i)*format.PageSize
 		for row := format.Patch(ps.from(ps.end)); ; {
