@@ -97,6 +97,7 @@ func (d *drainer) from(m *disks.Disk, lost bool) bool {
 		d.crew.first.badFound.raise() // they may have had their one attempt before the drain began
 		return false
 	}
+	delete(d.found, m.ID)
 	d.disks.Stuck(m, "")
 	return d.disks.Emptied(m)
 }

@@ -79,8 +79,11 @@ func (s *shelf) patch(id uint32, i int, w uint64) {
 
 // forget removes the cell of a page, if it has one.
 func (s *shelf) forget(id uint32) {
-	if s.has(id) {
-		s.remove(s.find(id))
+	if s.pg.page(id).kind != format.WordPage { // see has
+		return
+	}
+	if c := s.find(id); c != nil {
+		s.remove(c)
 	}
 }
 
