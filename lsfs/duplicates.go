@@ -53,7 +53,7 @@ type mergeRun struct {
 	stop    <-chan struct{}
 
 	pauses yielding
-	since  time.Time              // end of the last pause
+	since  time.Time              // end of the last rest
 	pages  int                    // of identities, looked at so far
 	list   []catalogue.Block      // gathered, not added yet
 	groups []catalogue.GroupMarks // marks of the pages that list is from, ascending
@@ -109,9 +109,12 @@ func (f *mergeRun) run() error {
 	return f.missed
 }
 
-// pause leaves operations as much time as the work since the last pause took. It fails when the pass has to end.
-func (f *mergeRun) pause() error {
-	f.core.yield(&f.pauses, time.Since(f.since), f.stop)
+// pause is rest for all work since the last one.
+func (f *mergeRun) pause() error { return f.rest(time.Since(f.since)) }
+
+// rest leaves operations as much time as some work took. It fails when the pass has to end.
+func (f *mergeRun) rest(worked time.Duration) error {
+	f.core.yield(&f.pauses, worked, f.stop)
 	f.since = time.Now()
 	return f.ctx.Err()
 }

@@ -2,6 +2,7 @@ package lsfs
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -363,6 +364,46 @@ func TestMergeLeavesDamage(t *testing.T) {
 		}
 		if report, err := s.Check(context.Background()); err != nil || !report.OK() {
 			t.Fatal(report, err)
+		}
+		mustClose(t, s)
+	}
+}
+
+// TestMergeBesideUnreadablePage: a page that one pair needs keeps no other pair from being merged.
+func TestMergeBesideUnreadablePage(t *testing.T) {
+	for _, kind := range []format.PageKind{format.WordPage, format.EntryPage} {
+		r := newRig(t, 4, 24<<20)
+		r.opts = func(c *Config) { c.ScrubInterval = -1 }
+		r.configure()
+		s := r.start()
+		v, c := mustCreate(t, s, 1, 4000), newClient(t, s)
+		<-s.filled
+		seq := putRun(c, 1, 1, 0, 1, 300)
+		for _, n := range []uint64{1, 2} { // the second of each pair has pages of its own
+			fp := c.red.Fingerprint(small(n))
+			unindex(s, &fp)
+			seq = putRun(c, 1, putRun(c, 1, seq, vol.BlockNo(1000*n), n, 1), vol.BlockNo(1000*n+1), 1000*n, 200)
+		}
+		second, err := v.locate(1000, nil)
+		if err = errors.Join(err, s.checkpoint(), s.checkpoint()); err != nil {
+			t.Fatal(err)
+		}
+		s.mu.RLock()
+		page, _, _, _ := s.pg.LeafOf(v.mapTree, 1000)
+		if kind == format.EntryPage {
+			_, page, _ = s.entryOf(second.bid)
+		}
+		s.mu.RUnlock()
+		cat := &mapCatalogue{}
+		err = mergePass(t.Context(), s, pausedCatalogue{fingerprintCatalogue: cat, found: func() error {
+			r.spoilPage(s, page)
+			forgetPages(s)
+			return nil
+		}})
+		// Only the scrub reports a page of identities. A pair in an unreadable map waits for the next pass.
+		if inMap := kind == format.WordPage; s.Merge().Blocks != 1 || unreadable(err) != inMap ||
+			(err != nil) != inMap || (cat.Waiting() == 1) != inMap {
+			t.Errorf("kind %d: %d blocks are merged, %d wait: %v", kind, s.Merge().Blocks, cat.Waiting(), err)
 		}
 		mustClose(t, s)
 	}

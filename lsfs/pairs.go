@@ -60,7 +60,7 @@ func (f *mergeRun) merge() error {
 	if left == 0 {
 		return nil
 	}
-	throttle := func(context.Context, int, time.Duration) error { return f.pause() }
+	throttle := func(_ context.Context, _ int, took time.Duration) error { return f.rest(took) }
 	w := f.core.leafWalk(throttle, func(_ vol.ID, first uint64, _ uint32, leaf []byte) {
 		for i := range format.WordsPerPage {
 			if b := BID(format.Word(leaf, i)); b != 0 {
@@ -77,9 +77,10 @@ func (f *mergeRun) merge() error {
 		if len(f.words) == 0 {
 			return true, nil
 		}
+		began := time.Now()
 		ended, err := f.mergeWords(holders[n].id)
 		left -= ended
-		return left > 0, cmp.Or(err, f.pause())
+		return left > 0, cmp.Or(err, f.rest(time.Since(began)))
 	})
 	if left > 0 {
 		f.missed = cmp.Or(f.missed, w.unreadable)

@@ -26,7 +26,12 @@ type Block struct {
 
 const blockBytes = 16
 
-func byKey(a, b Block) int { return cmp.Or(cmp.Compare(a.Key, b.Key), cmp.Compare(a.Ref, b.Ref)) }
+func byKey(a, b Block) int {
+	if a.Key != b.Key {
+		return cmp.Compare(a.Key, b.Key)
+	}
+	return cmp.Compare(a.Ref, b.Ref)
+}
 
 // Pause is called between two steps of long work. An error ends the work.
 type Pause func() error

@@ -40,7 +40,7 @@ func (w *runWriter) add(record []byte) error {
 		copy(last, record)
 		return nil
 	}
-	if len(w.page) == pageBytes(w.recordBytes) {
+	if pageMost < len(w.page)+len(record) {
 		if err := w.writePage(); err != nil {
 			return err
 		}
