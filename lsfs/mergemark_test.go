@@ -91,6 +91,11 @@ func TestMergeReadsChangedPages(t *testing.T) {
 	if s.pg.Patches.Pages() == 0 {
 		t.Error("no page has patches")
 	}
+	// So many changes in a row make a page dirty. The second write gets the slots that the first one frees.
+	putRun(c, 1, putRun(c, 1, seq, blocks-100, 2*blocks, nearMost), blocks-100+nearMost, 3*blocks, nearMost)
+	if got := mustMerge(t, s); got.Looked != 2*nearMost {
+		t.Errorf("%d blocks are looked up before a checkpoint", got.Looked)
+	}
 }
 
 // TestMergeDistrustsForeignMarks: a pool with the same id has other blocks in the same slots, as after a salvage.
