@@ -11,14 +11,19 @@ import (
 )
 
 // fingerprintCatalogue stores the fingerprints of all blocks. It is only a hint: its answers are verified, and an
-// entry that it has lost only costs savings. A reference is a BID. One goroutine uses it.
+// entry that it has lost only costs savings. A reference stands for a BID (refOf). One goroutine uses it.
 type fingerprintCatalogue interface {
 	// Marks returns the marks of a group of identity pages, zero at first.
 	Marks(group uint64, dst *[catalogue.MarksPerGroup]catalogue.Mark) error
 	// Add stores blocks for the next Compare, and the marks of their pages, durably.
 	Add(blocks []catalogue.Block, marks []catalogue.GroupMarks, pause catalogue.Pause) error
-	// Compare asks the judge about each added block whose key it knows. After an error it will ask again.
-	Compare(judge catalogue.Judge, pause catalogue.Pause) error
+	// Replace is Add for blocks that take the places of the known ones with their keys.
+	Replace(blocks []catalogue.Block, pause catalogue.Pause) error
+	// Compare makes a pair of each added block whose key it knows.
+	Compare(pause catalogue.Pause) error
+	// EachPair calls use for the pairs in the order of ref. They stay until DropPairs.
+	EachPair(use func(ref, known uint64) error, pause catalogue.Pause) error
+	DropPairs() error
 	// Waiting is the number of blocks for the next Compare.
 	Waiting() int64
 	// Reset empties it.

@@ -1,6 +1,7 @@
 package lsfs
 
 import (
+	"cmp"
 	"context"
 	"iter"
 	"math/bits"
@@ -13,15 +14,16 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// A pass has three parts. The last two alternate when there are many duplicates.
+// A pass has three parts.
 //
 // The first part walks the identity pages, and adds the new identities to the catalogue. It skips those that an earlier
 // pass has added: the catalogue keeps a mark for each page. A page that has not changed since its mark is not read.
 //
-// In the second part the catalogue compares the added identities with those that it knows. If it has the key of one
-// with another identity that is alive, the two are a pair.
+// In the second part the catalogue compares the added identities with those that it knows, and stores the pairs with
+// one key.
 //
-// The third part merges the pairs (pairs.go). An identity that outlives this is added again, for the next pass.
+// The third part verifies and merges the pairs (pairs.go). If the known identity of a pair is gone, the new one takes
+// its place, and a second round compares these among themselves. An identity that outlives its merge is added again.
 //
 // All parts leave operations half of the time, and can stop anywhere. The walks read pages past the frames. RAM holds
 // enough pairs for a walk of the maps to pay.
@@ -57,12 +59,20 @@ type mergeRun struct {
 	pages  int                    // of identities, looked at so far
 	list   []catalogue.Block      // gathered, not added yet
 	groups []catalogue.GroupMarks // marks of the pages that list is from, ascending
+	heirs  []catalogue.Block      // identities that replace known ones; not given to the catalogue yet
 	pairs  map[BID]pair
 	limit  int // of pairs
 	plain  [2][dedup.BlockSize]byte
 	words  []format.Merge
 	missed error // a page of a map that could not be read, and may name a pair
 }
+
+// refOf returns an identity's reference in the catalogue. References are in the order of the slots, so pairs come as
+// their blocks were written: the blocks of a duplicate image share pages, commits and the way of a disk's head.
+func refOf(b BID) uint64 { return bits.RotateLeft64(uint64(b), -slotBits) }
+
+// bidOf is the reverse of refOf.
+func bidOf(ref uint64) BID { return BID(bits.RotateLeft64(ref, slotBits)) }
 
 // mergeStore is what merging duplicates needs of the store.
 type mergeStore interface {
@@ -103,10 +113,12 @@ func (f *mergeRun) run() error {
 	if err := f.add(); err != nil {
 		return err
 	}
-	if err := f.cat.Compare(f, f.pause); err != nil {
-		return err
+	f.list, f.groups = nil, nil
+	again, err := f.round()
+	if again && err == nil {
+		_, err = f.round()
 	}
-	return f.missed
+	return cmp.Or(err, f.missed)
 }
 
 // pause is rest for all work since the last one.
@@ -143,7 +155,7 @@ func (f *mergeRun) gather(low uint64) error {
 			i := bits.TrailingZeros64(fresh)
 			e := format.EntryAt(page, i)
 			f.list = append(f.list, catalogue.Block{Key: catalogue.KeyOf((*dedup.Fingerprint)(e)),
-				Ref: uint64(identityAt(BID(first), i, e))})
+				Ref: refOf(identityAt(BID(first), i, e))})
 		}
 	})
 	if g.Marks != was {
@@ -158,40 +170,4 @@ func (f *mergeRun) add() error {
 	err := f.cat.Add(f.list, f.groups, f.pause)
 	f.list, f.groups = f.list[:0], f.groups[:0]
 	return err
-}
-
-// Replaces implements catalogue.Judge. If the known identity can take the references of the new one, they are a pair.
-func (f *mergeRun) Replaces(known uint64, b catalogue.Block) (bool, error) {
-	e, alive, err := f.entry(BID(known))
-	if !alive || e.Refs == 0 || f.refsMax <= e.Refs || e.Lost() || catalogue.KeyOf(&e.Fingerprint) != b.Key {
-		return true, err
-	}
-	if f.pairs[BID(b.Ref)] = (pair{to: BID(known)}); len(f.pairs) < f.limit {
-		return false, nil
-	}
-	return false, f.Finish()
-}
-
-// entry returns the entry of an identity. One on an unreadable page counts as dead: the scrub reports that page.
-func (f *mergeRun) entry(b BID) (e format.Entry, alive bool, err error) {
-	if alive, err = f.core.entry(b, &e, nil); unreadable(err) {
-		err = nil
-	}
-	return e, alive, err
-}
-
-// Finish implements catalogue.Judge: it merges the pairs, and leaves the rest of them to the next pass.
-func (f *mergeRun) Finish() error {
-	defer clear(f.pairs)
-	if err := f.dropDead(func(catalogue.Block) {}); err != nil {
-		return err
-	}
-	f.merger.note(func(r *MergeResult) { r.Found += int64(len(f.pairs)) })
-	if err := f.merge(); err != nil {
-		return err
-	}
-	if err := f.dropDead(func(b catalogue.Block) { f.list = append(f.list, b) }); err != nil {
-		return err
-	}
-	return f.add()
 }

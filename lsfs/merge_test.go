@@ -1,6 +1,7 @@
 package lsfs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math/rand/v2"
@@ -19,36 +20,52 @@ import (
 )
 
 // mapCatalogue is a catalogue for one pass, without files.
-type mapCatalogue struct{ waiting []catalogue.Block }
+type mapCatalogue struct {
+	waiting []catalogue.Block
+	known   map[catalogue.Key]uint64
+	pairs   [][2]uint64
+}
 
 func (c *mapCatalogue) Add(blocks []catalogue.Block, _ []catalogue.GroupMarks, _ catalogue.Pause) error {
 	c.waiting = append(c.waiting, blocks...)
 	return nil
 }
 
-func (c *mapCatalogue) Compare(judge catalogue.Judge, _ catalogue.Pause) (err error) {
-	known, blocks := map[catalogue.Key]uint64{}, c.waiting
-	c.waiting = nil
+func (c *mapCatalogue) Replace(blocks []catalogue.Block, pause catalogue.Pause) error {
 	for _, b := range blocks {
-		replaces := known[b.Key] == 0
-		if !replaces {
-			if replaces, err = judge.Replaces(known[b.Key], b); err != nil {
-				return err
-			}
-		}
-		if replaces {
-			known[b.Key] = b.Ref
+		c.known[b.Key] = b.Ref
+	}
+	return c.Add(blocks, nil, pause)
+}
+
+func (c *mapCatalogue) Compare(catalogue.Pause) error {
+	if c.known == nil {
+		c.known = map[catalogue.Key]uint64{}
+	}
+	for _, b := range c.waiting {
+		if c.known[b.Key] = cmp.Or(c.known[b.Key], b.Ref); c.known[b.Key] != b.Ref {
+			c.pairs = append(c.pairs, [2]uint64{b.Ref, c.known[b.Key]})
 		}
 	}
-	return judge.Finish()
+	c.waiting = nil
+	return nil
 }
+
+func (c *mapCatalogue) EachPair(use func(ref, known uint64) error, _ catalogue.Pause) (err error) {
+	for i := 0; i < len(c.pairs) && err == nil; i++ {
+		err = use(c.pairs[i][0], c.pairs[i][1])
+	}
+	return err
+}
+
+func (c *mapCatalogue) DropPairs() error { c.pairs = nil; return nil }
 
 func (*mapCatalogue) Marks(_ uint64, dst *[catalogue.MarksPerGroup]catalogue.Mark) error {
 	clear(dst[:])
 	return nil
 }
 func (c *mapCatalogue) Waiting() int64 { return int64(len(c.waiting)) }
-func (c *mapCatalogue) Reset() error   { c.waiting = nil; return nil }
+func (c *mapCatalogue) Reset() error   { *c = mapCatalogue{}; return nil }
 func (*mapCatalogue) Bytes() int64     { return 0 }
 func (*mapCatalogue) Close() error     { return nil }
 
@@ -395,11 +412,14 @@ func TestMergeBesideUnreadablePage(t *testing.T) {
 		}
 		s.mu.RUnlock()
 		cat := &mapCatalogue{}
-		err = mergePass(t.Context(), s, pausedCatalogue{fingerprintCatalogue: cat, found: func() error {
+		err = mergePass(t.Context(), s, pausedCatalogue{cat, func() error {
 			r.spoilPage(s, page)
 			forgetPages(s)
 			return nil
 		}})
+		if kind == format.EntryPage { // it was lost too late for the first pass to leave it out
+			err = mergePass(t.Context(), s, cat)
+		}
 		// Only the scrub reports a page of identities. A pair in an unreadable map waits for the next pass.
 		if inMap := kind == format.WordPage; s.Merge().Blocks != 1 || unreadable(err) != inMap ||
 			(err != nil) != inMap || (cat.Waiting() == 1) != inMap {

@@ -113,44 +113,40 @@ func TestMergeDistrustsForeignMarks(t *testing.T) {
 	}
 }
 
+// unindexRun takes n patterns out of the index, from first on.
+func unindexRun(c *client, first uint64, n int) {
+	for i := range uint64(n) {
+		fp := c.red.Fingerprint(small(first + i))
+		unindex(c.s, &fp)
+	}
+}
+
 // startTwice is startCatalogued, after which the patterns from 500 on are stored once more behind the blocks.
 func startTwice(t *testing.T, blocks, twice int) (*Store, *client, vol.Seq) {
 	t.Helper()
 	s, c, seq := startCatalogued(t, t.TempDir(), 1, blocks)
-	for n := range uint64(twice) {
-		fp := c.red.Fingerprint(small(500 + n))
-		unindex(s, &fp)
-	}
+	unindexRun(c, 500, twice)
 	return s, c, putRun(c, 1, seq, vol.BlockNo(blocks), 500, twice)
 }
 
-// pausedCatalogue is a catalogue that calls a function when a pass has found all pairs.
+// pausedCatalogue is a catalogue that calls a function when a pass has verified all pairs.
 type pausedCatalogue struct {
 	fingerprintCatalogue
-	catalogue.Judge
-	found func() error
+	verified func() error
 }
 
-func (m pausedCatalogue) Compare(judge catalogue.Judge, pause catalogue.Pause) error {
-	m.Judge = judge
-	return m.fingerprintCatalogue.Compare(m, pause)
-}
-
-func (m pausedCatalogue) Finish() error {
-	if err := m.found(); err != nil {
-		return err
-	}
-	return m.Judge.Finish()
+func (c pausedCatalogue) EachPair(use func(ref, known uint64) error, pause catalogue.Pause) error {
+	return errors.Join(c.fingerprintCatalogue.EachPair(use, pause), c.verified())
 }
 
 // passWithPause runs a pass with a pausedCatalogue over the store's own.
-func passWithPause(t *testing.T, s *Store, found func() error) error {
+func passWithPause(t *testing.T, s *Store, verified func() error) error {
 	t.Helper()
 	cat, err := s.rooms().merger.open()
 	if err != nil {
 		t.Fatal(err)
 	}
-	return errors.Join(mergePass(t.Context(), s, pausedCatalogue{fingerprintCatalogue: cat, found: found}), cat.Close())
+	return errors.Join(mergePass(t.Context(), s, pausedCatalogue{cat, verified}), cat.Close())
 }
 
 // TestMergeResumesPairs: the next pass merges the pairs that a stopped pass has found.
@@ -163,10 +159,10 @@ func TestMergeResumesPairs(t *testing.T) {
 	if err := passWithPause(t, s, func() error { return context.Canceled }); !errors.Is(err, context.Canceled) {
 		t.Fatal(err)
 	}
-	if got := mustMerge(t, s); got.Looked != blocks+twice || got.Blocks != twice {
-		t.Errorf("%+v, want each block looked up once, and %d merged", got, twice)
+	if got := mustMerge(t, s); got.Looked != 0 || got.Blocks != twice {
+		t.Errorf("%+v, want %d blocks merged, and none looked up again", got, twice)
 	}
-	if got := mustMerge(t, s); got.Looked != 0 {
+	if got := mustMerge(t, s); got.Looked != 0 || got.Found != 0 {
 		t.Errorf("again: %+v", got)
 	}
 }
@@ -186,15 +182,58 @@ func TestMergeOutlivesPartner(t *testing.T) {
 		if got := mustMerge(t, s); err != nil || got.Looked != again || got.Found != 0 {
 			t.Errorf("block %d dies: %v, then %+v; want %d looked up", dying, err, got, again)
 		}
-		for n := range uint64(twice) {
-			fp := c.red.Fingerprint(small(500 + n))
-			unindex(s, &fp)
-		}
+		unindexRun(c, 500, twice)
 		putRun(c, 1, seq+1, blocks+100, 500, twice)
 		if got := mustMerge(t, s); got.Blocks != twice {
 			t.Errorf("block %d dies, and comes a third time: %+v", dying, got)
 		}
 		mustClose(t, s)
+	}
+}
+
+// TestMergeHeirs: the known blocks are gone, and their contents come back twice. One pass merges these.
+func TestMergeHeirs(t *testing.T) {
+	oneClient(t)
+	t.Parallel()
+	const blocks = 100
+	s, c, seq := startCatalogued(t, t.TempDir(), 1, blocks)
+	defer mustClose(t, s)
+	mustMerge(t, s)
+	seq = putRun(c, 1, putRun(c, 1, seq, 0, 1000, blocks), 0, 1, blocks)
+	unindexRun(c, 1, blocks)
+	putRun(c, 1, seq, blocks, 1, blocks)
+	if got := mustMerge(t, s); got.Blocks != blocks || s.stored.Load() != blocks {
+		t.Errorf("%+v; %d blocks are stored", got, s.stored.Load())
+	}
+	if got := mustMerge(t, s); got.Looked != 0 {
+		t.Errorf("again: %+v", got)
+	}
+}
+
+// TestMergeKeepsOrder: with more pairs than fit the RAM, neighbours are still merged together. So a pass takes as few
+// commits as with all pairs at once.
+func TestMergeKeepsOrder(t *testing.T) {
+	oneClient(t)
+	t.Parallel()
+	const blocks, parts = 4 * format.WordsPerPage, 8
+	commits := func(limit int) int64 {
+		s, c, seq := startCatalogued(t, t.TempDir(), 1, blocks)
+		defer mustClose(t, s)
+		unindexRun(c, 1, blocks)
+		putRun(c, 1, seq, blocks, 1, blocks)
+		cat, err := s.rooms().merger.open()
+		if err != nil {
+			t.Fatal(err)
+		}
+		f, before := newMergeRun(t.Context(), s, cat), s.stats.ops.Load()
+		f.limit = limit
+		if err := errors.Join(f.run(), cat.Close()); err != nil || s.stored.Load() != blocks {
+			t.Fatalf("%d blocks are stored: %v", s.stored.Load(), err)
+		}
+		return s.stats.ops.Load() - before
+	}
+	if atOnce, inParts := commits(blocks), commits(blocks/parts); inParts > atOnce+parts {
+		t.Errorf("%d commits in %d parts, %d at once", inParts, parts, atOnce)
 	}
 }
 
@@ -214,12 +253,12 @@ func TestMergeDistrustsKeys(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	wrong := []catalogue.Block{{Key: catalogue.KeyOf(&fp), Ref: uint64(other.bid)}}
+	wrong := []catalogue.Block{{Key: catalogue.KeyOf(&fp), Ref: refOf(other.bid)}}
 	if err := errors.Join(cat.Add(wrong, nil, t.Context().Err), cat.Close()); err != nil {
 		t.Fatal(err)
 	}
-	if got := mustMerge(t, s); got.Found != 1 || got.Blocks != 0 {
-		t.Errorf("%+v, want a pair that is not merged", got)
+	if got := mustMerge(t, s); got.Looked != 1 || got.Found != 0 {
+		t.Errorf("%+v, want no pair", got)
 	}
 	if got := mustMerge(t, s); got.Looked != 0 {
 		t.Errorf("again: %+v", got)

@@ -18,24 +18,66 @@ import (
 // snapshots. Where a map names the first identity of a pair, it makes the map name the second. Before the first such
 // change both blocks are read, verified and compared: equal fingerprints alone are never enough.
 
-// pair is the identity into which another one with the same key can be merged.
+// pair is the equal identity into which another one can be merged.
 type pair struct {
-	to    BID
-	state pairState
+	to     BID
+	read   bool // an attempt was made to read both
+	proven bool // both were read and are equal
 }
 
-// pairState is what reading both blocks of a pair has shown.
-type pairState uint8
+// round compares the added identities, and merges all pairs. again says that some identities have replaced known ones.
+func (f *mergeRun) round() (again bool, err error) {
+	if err := f.cat.Compare(f.pause); err != nil {
+		return false, err
+	}
+	err = f.cat.EachPair(func(ref, known uint64) error {
+		if err := f.verify(bidOf(ref), bidOf(known)); err != nil {
+			return err
+		}
+		if again = again || len(f.heirs) > 0; len(f.pairs) < f.limit && len(f.heirs) < gatherMax {
+			return nil
+		}
+		return f.mergeVerified()
+	}, f.pause)
+	if err == nil {
+		err = f.mergeVerified()
+	}
+	if err != nil {
+		return false, err
+	}
+	return again, f.cat.DropPairs()
+}
 
-const (
-	notRead pairState = iota
-	equalBlocks
-	noProof     // a block is dead or damaged; the next pass tries again
-	otherBlocks // only their keys are equal
-)
+// verify keeps a pair if the known identity has the same fingerprint, and room for references. Else the new one is its
+// heir.
+func (f *mergeRun) verify(b, known BID) error {
+	from, alive, err := f.entry(b)
+	if !alive {
+		return err
+	}
+	to, alive, err := f.entry(known)
+	if alive && to.Fingerprint == from.Fingerprint && 0 < to.Refs && to.Refs < f.refsMax && !to.Lost() {
+		f.pairs[b] = pair{to: known}
+	} else {
+		f.heirs = append(f.heirs, catalogue.Block{Key: catalogue.KeyOf(&from.Fingerprint), Ref: refOf(b)})
+	}
+	return err
+}
 
-// dropDead removes the pairs whose first identity is dead, and calls living for each other one.
-func (f *mergeRun) dropDead(living func(catalogue.Block)) error {
+// entry returns the entry of an identity. One on an unreadable page counts as dead: the scrub reports that page.
+func (f *mergeRun) entry(b BID) (e format.Entry, alive bool, err error) {
+	if alive, err = f.core.entry(b, &e, nil); unreadable(err) {
+		err = nil
+	}
+	return e, alive, err
+}
+
+// mergeVerified merges the pairs in RAM. It gives the catalogue the heirs, and the identities that are still alive.
+func (f *mergeRun) mergeVerified() error {
+	f.merger.note(func(r *MergeResult) { r.Found += int64(len(f.pairs)) })
+	if err := f.merge(); err != nil {
+		return err
+	}
 	bySlot := func(a, b BID) int { return cmp.Compare(a.slot(), b.slot()) } // neighbours share the read of their page
 	for _, b := range slices.SortedFunc(maps.Keys(f.pairs), bySlot) {
 		e, alive, err := f.entry(b)
@@ -43,12 +85,13 @@ func (f *mergeRun) dropDead(living func(catalogue.Block)) error {
 			return err
 		}
 		if alive {
-			living(catalogue.Block{Key: catalogue.KeyOf(&e.Fingerprint), Ref: uint64(b)})
-		} else {
-			delete(f.pairs, b)
+			f.list = append(f.list, catalogue.Block{Key: catalogue.KeyOf(&e.Fingerprint), Ref: refOf(b)})
 		}
 	}
-	return nil
+	clear(f.pairs)
+	err := f.cat.Replace(f.heirs, f.pause)
+	f.heirs = f.heirs[:0]
+	return cmp.Or(err, f.add())
 }
 
 // errCrowded: there is no room to change maps now.
@@ -93,18 +136,16 @@ func (f *mergeRun) mergeWords(volume vol.ID) (ended int, err error) {
 	n := 0
 	for _, m := range f.words {
 		p, ok := f.pairs[BID(m.From)]
-		if ok && p.state == notRead {
-			if p.state, err = f.prove(BID(m.From), p.to); err != nil {
+		if ok && !p.read {
+			if p.proven, err = f.prove(BID(m.From), p.to); err != nil {
 				return ended, err
 			}
-			if f.pairs[BID(m.From)] = p; p.state != equalBlocks {
-				ended++
-			}
-			if p.state == otherBlocks {
-				delete(f.pairs, BID(m.From))
+			p.read = true
+			if f.pairs[BID(m.From)] = p; !p.proven {
+				ended++ // dead, or damaged: scrub repairs it
 			}
 		}
-		if p.state == equalBlocks {
+		if p.proven {
 			f.words[n] = m
 			n++
 		}
@@ -128,11 +169,12 @@ func (f *mergeRun) mergeWords(volume vol.ID) (ended int, err error) {
 
 // prove reads both blocks of a pair and compares them. The result holds as long as both identities live, because
 // their content never changes. A block that cannot be read is not an error.
-func (f *mergeRun) prove(from, to BID) (pairState, error) {
-	var fps [2]dedup.Fingerprint
-	all := func(*format.Entry) bool { return true }
-	n, err := f.core.readBlocks(f.ctx, []BID{from, to}, all, func(_ *readContext, l *located, stored []byte) error {
-		fps[l.index] = l.e.Fingerprint
+func (f *mergeRun) prove(from, to BID) (equal bool, err error) {
+	var fp dedup.Fingerprint
+	n, err := f.core.readBlocks(f.ctx, []BID{from, to}, func(e *format.Entry) bool {
+		fp = e.Fingerprint
+		return true
+	}, func(_ *readContext, l *located, stored []byte) error {
 		if l.e.Encoding == dedup.ZstdGroup {
 			copy(f.plain[l.index][:], stored)
 			return nil
@@ -141,15 +183,13 @@ func (f *mergeRun) prove(from, to BID) (pairState, error) {
 	})
 	switch {
 	case n > 0 && err != nil: // damaged: scrub repairs it
-		return noProof, f.core.Failure()
+		return false, f.core.Failure()
 	case err != nil || n < 2:
-		return noProof, err
-	case fps[0] != fps[1]:
-		return otherBlocks, nil
+		return false, err
 	case f.plain[0] != f.plain[1]:
 		f.news.Error("blocks with one fingerprint differ", "bid", from, "other", to)
-		return otherBlocks, nil
+		return false, nil
 	}
-	f.core.recallBlock(&fps[0], to)
-	return equalBlocks, nil
+	f.core.recallBlock(&fp, to)
+	return true, nil
 }

@@ -235,10 +235,13 @@ func mergePass(ctx context.Context, s *Store, c fingerprintCatalogue) error {
 			return err
 		}
 	}
-	f := &mergeRun{
+	return newMergeRun(ctx, s, c).run()
+}
+
+func newMergeRun(ctx context.Context, s *Store, c fingerprintCatalogue) *mergeRun {
+	return &mergeRun{
 		ctx: ctx, core: core{s}, merger: &s.rooms().merger, news: s.news, cat: c, refsMax: s.refsMax - mergesMax,
 		portion: s.cfg.portions.merges, stop: s.stop,
 		pairs: make(map[BID]pair), limit: int(min(max(s.cfg.MetadataBytes/pairsPer, pairsMin), pairsMax)),
 	}
-	return f.run()
 }

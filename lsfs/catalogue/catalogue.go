@@ -2,39 +2,10 @@ package catalogue
 
 import (
 	"cmp"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
-
-	"github.com/twinsan/twinsan/dedup"
 )
-
-// Key is the beginning of a fingerprint. Two of the blocks of 16 TiB may have the same key and different contents. That
-// costs at most the merging of their duplicates.
-type Key uint64
-
-// KeyOf returns the key of a fingerprint.
-func KeyOf(fp *dedup.Fingerprint) Key { return Key(binary.LittleEndian.Uint64(fp[:])) }
-
-// Block is the key of a stored block and its reference, which is not 0. Its record has both as u64.
-type Block struct {
-	Key Key
-	Ref uint64
-}
-
-const blockBytes = 16
-
-func byKey(a, b Block) int {
-	if a.Key != b.Key {
-		return cmp.Compare(a.Key, b.Key)
-	}
-	return cmp.Compare(a.Ref, b.Ref)
-}
-
-// Pause is called between two steps of long work. An error ends the work.
-type Pause func() error
 
 // Catalogue is the catalogue of one pool, in a directory of its own outside of the pool.
 type Catalogue struct {
@@ -42,6 +13,7 @@ type Catalogue struct {
 	logger  *slog.Logger
 	waiting stack // blocks that were added, and not compared yet
 	known   stack // one block for each key
+	pairs   stack // of a compared block and the known one, until they are dropped
 	marks   stack // by group
 }
 
@@ -53,8 +25,9 @@ func Open(dir string, pool [16]byte, logger *slog.Logger) (*Catalogue, error) {
 		return nil, fmt.Errorf("fingerprint catalogue %s: %w", dir, err)
 	}
 	c := &Catalogue{folder: f, logger: logger,
-		// Waiting blocks are read once, so joining their runs only bounds the buffers for that.
+		// Waiting blocks and pairs are read once, so joining their runs only bounds the buffers for that.
 		waiting: stack{folder: f, kind: "waiting", recordBytes: blockBytes, fan: 16, repeats: true},
+		pairs:   stack{folder: f, kind: "pairs", recordBytes: blockBytes, fan: 16, repeats: true},
 		known:   stack{folder: f, kind: "known", recordBytes: blockBytes, fan: 4},
 		marks:   stack{folder: f, kind: "marks", recordBytes: groupBytes, fan: 4},
 	}
@@ -71,7 +44,7 @@ func Open(dir string, pool [16]byte, logger *slog.Logger) (*Catalogue, error) {
 }
 
 // stacks has the marks first: without them all blocks are added again.
-func (c *Catalogue) stacks() []*stack { return []*stack{&c.marks, &c.waiting, &c.known} }
+func (c *Catalogue) stacks() []*stack { return []*stack{&c.marks, &c.waiting, &c.pairs, &c.known} }
 
 // Marks fills dst with the marks of a group of pages, zero where there is none. Groups in rising order share their
 // reads.
@@ -87,20 +60,11 @@ func (c *Catalogue) Marks(group uint64, dst *[MarksPerGroup]Mark) error {
 // Add stores blocks for the next Compare, and the marks of the pages that they are from, in rising order of their
 // groups. It sorts blocks. On return both survive a power cut.
 func (c *Catalogue) Add(blocks []Block, marks []GroupMarks, pause Pause) error {
-	slices.SortFunc(blocks, byKey)
-	var record [groupBytes]byte
-	err := c.waiting.push(pause, func(w *runWriter) (err error) {
-		for i := 0; i < len(blocks) && err == nil; i++ {
-			binary.LittleEndian.PutUint64(record[:], uint64(blocks[i].Key))
-			binary.LittleEndian.PutUint64(record[keyBytes:], blocks[i].Ref)
-			err = w.add(record[:blockBytes])
-		}
-		return err
-	})
-	if err != nil {
+	if err := pushBlocks(&c.waiting, blocks, pause); err != nil {
 		return doing("add to", err)
 	}
 	return doing("store marks in", c.marks.push(pause, func(w *runWriter) (err error) {
+		var record [groupBytes]byte
 		for i := 0; i < len(marks) && err == nil; i++ {
 			err = w.add(appendMarks(record[:0], &marks[i]))
 		}
@@ -108,60 +72,71 @@ func (c *Catalogue) Add(blocks []Block, marks []GroupMarks, pause Pause) error {
 	}))
 }
 
-// Judge decides about waiting blocks for which the catalogue knows another block.
-type Judge interface {
-	// Replaces says whether b becomes the known block of its key, in place of the one with the reference known. Blocks
-	// with one key come in the order of the calls of Add, so that equal runs of blocks get the same answers.
-	Replaces(known uint64, b Block) (bool, error)
-	// Finish is called after the last block.
-	Finish() error
+// Replace makes blocks the known ones of their keys, and adds them. If several have one key, the next Compare pairs the
+// others with one of them. It sorts blocks.
+func (c *Catalogue) Replace(blocks []Block, pause Pause) error {
+	if err := pushBlocks(&c.known, blocks, pause); err != nil {
+		return doing("replace blocks in", err)
+	}
+	return c.Add(blocks, nil, pause)
 }
 
-// Compare makes each waiting block the known one of its key, unless the judge prefers another. The judge may call Add:
-// those blocks wait for the next Compare. After an error all blocks still wait.
-func (c *Catalogue) Compare(judge Judge, pause Pause) error {
-	compared := c.waiting
-	c.waiting.runs = nil
+// pairsMost is how many pairs are sorted at once: 16 MiB. Tests change it.
+var pairsMost = 1 << 20
+
+// Compare goes through the waiting blocks. The first one with a new key becomes the known block of that key. Each other
+// block becomes a pair with the known one. After an error the blocks still wait.
+func (c *Catalogue) Compare(pause Pause) error {
+	var pairs []Block
 	err := c.known.push(pause, func(w *runWriter) error {
-		err := inOrder(compared.runs, pause, func(record []byte) error { return c.compare(record, w, judge) })
+		err := inOrder(c.waiting.runs, pause, func(record []byte) (err error) {
+			known := w.last()
+			if known == nil || keyOf(known) != keyOf(record) {
+				known, err = c.known.find(keyOf(record))
+			}
+			switch {
+			case err != nil:
+				return err
+			case known == nil:
+				return w.add(record)
+			case refOf(known) == refOf(record):
+				return nil
+			}
+			if pairs = append(pairs, Block{Key(refOf(record)), refOf(known)}); len(pairs) == pairsMost {
+				err, pairs = pushBlocks(&c.pairs, pairs, pause), pairs[:0]
+			}
+			return err
+		})
 		if err != nil {
 			return err
 		}
-		return judge.Finish()
+		return pushBlocks(&c.pairs, pairs, pause)
 	})
-	if err != nil {
-		c.waiting.runs = append(compared.runs, c.waiting.runs...)
-	} else {
-		err = remove(compared.runs)
+	if err == nil {
+		err = c.waiting.clear()
 	}
 	return doing("compare with", err)
 }
 
-// compare adds the record of a waiting block to w, if that becomes the known block of its key.
-func (c *Catalogue) compare(record []byte, w *runWriter, judge Judge) (err error) {
-	known := w.last()
-	if known == nil || keyOf(known) != keyOf(record) {
-		if known, err = c.known.find(keyOf(record)); err != nil {
-			return err
-		}
-	}
-	replaces := known == nil
-	if !replaces && refOf(known) != refOf(record) {
-		replaces, err = judge.Replaces(refOf(known), Block{Key(keyOf(record)), refOf(record)})
-	}
-	if err != nil || !replaces {
-		return err
-	}
-	return w.add(record)
+// EachPair calls use with the references of each pair, in rising order of ref. A pair may come more than once. use may
+// call Add and Replace.
+func (c *Catalogue) EachPair(use func(ref, known uint64) error, pause Pause) error {
+	return inOrder(c.pairs.runs, pause, func(record []byte) error { return use(keyOf(record), refOf(record)) })
 }
 
-func refOf(record []byte) uint64 { return binary.LittleEndian.Uint64(record[keyBytes:]) }
+// DropPairs forgets all pairs.
+func (c *Catalogue) DropPairs() error { return doing("drop the pairs of", c.pairs.clear()) }
 
 // Waiting is the number of blocks that wait for Compare.
 func (c *Catalogue) Waiting() int64 { return c.waiting.bytes() / blockBytes }
 
 // Bytes returns the size of the catalogue on disk.
-func (c *Catalogue) Bytes() int64 { return c.waiting.bytes() + c.known.bytes() + c.marks.bytes() }
+func (c *Catalogue) Bytes() (n int64) {
+	for _, s := range c.stacks() {
+		n += s.bytes()
+	}
+	return n
+}
 
 // Reset empties the catalogue.
 func (c *Catalogue) Reset() error {

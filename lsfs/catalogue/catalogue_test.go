@@ -32,6 +32,7 @@ type rig struct {
 	refs    uint64 // given out so far
 	known   map[Key]uint64
 	waiting []Block
+	pairs   map[pair]bool
 	marks   map[uint64]Mark // the last one of each group
 }
 
@@ -43,7 +44,9 @@ func newRig(t testing.TB, seed uint64) *rig {
 	return r
 }
 
-func (r *rig) forget() { r.known, r.waiting, r.marks = map[Key]uint64{}, nil, map[uint64]Mark{} }
+func (r *rig) forget() {
+	r.known, r.waiting, r.pairs, r.marks = map[Key]uint64{}, nil, map[pair]bool{}, map[uint64]Mark{}
+}
 
 func (r *rig) open(pool byte) {
 	r.t.Helper()
@@ -90,54 +93,34 @@ func (r *rig) add(n int, keys, groups uint64) {
 	must(r.t, r.Add(blocks, marks, goOn))
 }
 
-// question is a call of Replaces.
-type question struct {
-	known uint64
-	Block
-}
+type pair struct{ ref, known uint64 }
 
-// judge notes its questions. It keeps known blocks with even references.
-type judge struct {
-	asked  []question
-	finish func() error
-}
-
-func (j *judge) Replaces(known uint64, b Block) (bool, error) {
-	j.asked = append(j.asked, question{known, b})
-	return known%2 == 1, nil
-}
-
-func (j *judge) Finish() error { return j.finish() }
-
-// compare checks the questions of a Compare against the model. finish may add blocks, or fail.
-func (r *rig) compare(finish func() error) {
+// replace makes new blocks the known ones.
+func (r *rig) replace(n int, keys uint64) {
 	r.t.Helper()
-	waiting, known := slices.SortedStableFunc(slices.Values(r.waiting), byKey), maps.Clone(r.known)
-	var want []question
-	for _, b := range waiting {
-		if known[b.Key] != 0 && known[b.Key] != b.Ref {
-			want = append(want, question{known[b.Key], b})
-		}
-		if known[b.Key] == 0 || known[b.Key]%2 == 1 {
-			known[b.Key] = b.Ref
+	blocks := r.blocks(n, keys)
+	for _, b := range blocks {
+		r.known[b.Key] = b.Ref
+	}
+	r.waiting = append(r.waiting, blocks...)
+	must(r.t, r.Replace(blocks, goOn))
+}
+
+// compare calls Compare.
+func (r *rig) compare() {
+	r.t.Helper()
+	for _, b := range r.waiting {
+		if r.known[b.Key] = cmp.Or(r.known[b.Key], b.Ref); r.known[b.Key] != b.Ref {
+			r.pairs[pair{b.Ref, r.known[b.Key]}] = true
 		}
 	}
 	r.waiting = nil
-	j := &judge{finish: finish}
-	if err := r.Compare(j, goOn); errors.Is(err, errStopped) {
-		r.waiting = append(waiting, r.waiting...)
-	} else {
-		must(r.t, err)
-		r.known = known
-	}
-	if !slices.Equal(j.asked, want) {
-		r.t.Fatalf("%d questions differ from the %d of the model", len(j.asked), len(want))
-	}
+	must(r.t, r.Compare(goOn))
 }
 
 var errStopped = errors.New("stopped")
 
-// read checks marks and known blocks against the model, and returns the first error of the catalogue.
+// read checks marks, known blocks and pairs against the model, and returns the first error of the catalogue.
 func (r *rig) read() error {
 	r.t.Helper()
 	var marks [MarksPerGroup]Mark
@@ -158,11 +141,25 @@ func (r *rig) read() error {
 			r.t.Fatalf("key %x has the record %x, want %d", key, record, r.known[key])
 		}
 	}
-	return nil
+	pairs, last := map[pair]bool{}, uint64(0)
+	err := r.EachPair(func(ref, known uint64) error {
+		if ref < last {
+			r.t.Fatalf("pair %d comes after %d", ref, last)
+		}
+		pairs[pair{ref, known}], last = true, ref
+		return nil
+	}, goOn)
+	if err == nil && !maps.Equal(pairs, r.pairs) {
+		r.t.Fatalf("%d pairs differ from the %d of the model", len(pairs), len(r.pairs))
+	}
+	return err
 }
 
-// TestModel: with any order of calls and starts the catalogue asks the questions of a map, and has few files.
+// TestModel: with any order of calls and starts the catalogue finds the pairs that a map finds.
 func TestModel(t *testing.T) {
+	usual := pairsMost
+	t.Cleanup(func() { pairsMost = usual })
+	pairsMost = 3000
 	for seed, keys := range []uint64{3, 5000, 1 << 15, 1 << 60} {
 		t.Run(fmt.Sprint(keys), func(t *testing.T) {
 			t.Parallel()
@@ -172,13 +169,13 @@ func TestModel(t *testing.T) {
 				switch r.rng.IntN(10) {
 				case 0:
 					r.reopen(func() {})
-				case 1:
-					r.compare(goOn)
-				case 2, 3:
-					r.compare(func() error {
-						r.add(size(), keys, 0)
-						return []error{nil, errStopped}[r.rng.IntN(2)]
-					})
+				case 1, 2:
+					r.compare()
+				case 3:
+					r.replace(size(), keys)
+				case 4:
+					must(t, errors.Join(r.read(), r.DropPairs()))
+					clear(r.pairs)
 				default:
 					r.add(size(), keys, r.rng.Uint64N(300))
 				}
@@ -186,7 +183,7 @@ func TestModel(t *testing.T) {
 					t.Fatalf("%d blocks wait, want %d", n, len(r.waiting))
 				}
 			}
-			r.compare(goOn)
+			r.compare()
 			r.reopen(func() {})
 			must(t, r.read())
 		})
@@ -198,7 +195,7 @@ func TestRunsAreJoined(t *testing.T) {
 	r := newRig(t, 1)
 	for range 3*16 + 2*4 + 1 {
 		r.add(100, 1<<60, 0)
-		r.compare(goOn)
+		r.compare()
 	}
 	for range 2*16 + 8 {
 		must(t, r.Add(r.blocks(100, 1<<60), []GroupMarks{{Group: 1}}, goOn))
@@ -223,7 +220,7 @@ func TestOldRunsStay(t *testing.T) {
 			old[path], err = os.ReadFile(path)
 			must(t, err)
 		}
-		r.compare(goOn)
+		r.compare()
 	}
 	r.reopen(func() {
 		for path, content := range old {
@@ -256,9 +253,9 @@ func TestDamage(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			r := newRig(t, 1)
-			for _, kind := range []string{"known", "marks", "waiting"} {
-				r.add(5000, 1<<60, 300)
-				r.compare(goOn)
+			for _, kind := range []string{"known", "marks", "pairs", "waiting"} {
+				r.add(5000, 10_000, 300)
+				r.compare()
 				r.add(5000, 1<<60, 0)
 				r.reopen(func() {
 					path := r.files(kind + "-*")[0]
@@ -266,7 +263,7 @@ func TestDamage(t *testing.T) {
 					must(t, errors.Join(err, os.WriteFile(path, spoil(content), 0o600)))
 				})
 				if r.Bytes() > 0 {
-					if err := cmp.Or(r.read(), r.Compare(&judge{finish: goOn}, goOn)); !errors.Is(err, errDamaged) {
+					if err := cmp.Or(r.read(), r.Compare(goOn)); !errors.Is(err, errDamaged) {
 						t.Fatalf("%s: %v", kind, err)
 					}
 					r.reopen(func() {})
@@ -321,7 +318,7 @@ func TestLittleRoom(t *testing.T) {
 	r := newRig(t, 1)
 	for range 8 {
 		r.add(100, 1<<60, 0)
-		r.compare(goOn)
+		r.compare()
 	}
 	if n := len(r.files("known-*")); n != 8 {
 		t.Errorf("8 runs have become %d", n)
@@ -337,14 +334,14 @@ func TestLittleRoom(t *testing.T) {
 		free = 2 * freeLeast
 	})
 	r.add(100, 1<<60, 0)
-	r.compare(goOn)
+	r.compare()
 	if n := len(r.files("*")); n != 1 {
 		t.Errorf("with room 9 runs have become %d", n)
 	}
 	must(t, r.read())
 }
 
-// TestFailsAnywhere: whichever step of a pass fails, each block with a mark is known or waits.
+// TestFailsAnywhere: whichever step of a pass fails, each block with a mark is known or in a pair after the next.
 func TestFailsAnywhere(t *testing.T) {
 	steps := -1 // that succeed
 	step := func() error {
@@ -364,24 +361,24 @@ func TestFailsAnywhere(t *testing.T) {
 		r := newRig(t, 1)
 		for range 3 { // the next pass joins runs
 			r.add(10, 1<<60, 0)
-			r.compare(goOn)
+			r.compare()
 		}
-		blocks := r.blocks(100, 1<<60)
+		blocks := r.blocks(100, 60)
+		r.waiting = slices.Clone(blocks)
 		steps = n
 		if r.Add(blocks, []GroupMarks{{1, marked}}, step) == nil {
-			_ = r.Compare(&judge{finish: step}, step)
+			_ = r.Compare(step)
 		}
 		left := steps
 		steps = -1
 		r.reopen(func() {})
 		var marks [MarksPerGroup]Mark
-		must(t, errors.Join(r.Marks(1, &marks), r.Compare(&judge{finish: goOn}, goOn)))
-		if marks == marked {
+		if must(t, r.Marks(1, &marks)); marks == marked {
 			r.marks[1] = marked[MarksPerGroup-1]
-			for _, b := range blocks {
-				r.known[b.Key] = b.Ref
-			}
+		} else if r.Waiting() == 0 {
+			r.waiting = nil // the next pass adds them again
 		}
+		r.compare()
 		must(t, r.read())
 		steps = left
 	}

@@ -12,8 +12,10 @@
 //
 //	Marks     tells which identities of some pages were added before
 //	Add       sorts the other ones, and stores them as a run of waiting blocks
-//	Compare   goes through all waiting blocks in the order of their keys, beside the runs of known blocks; its result
-//	          is one more run of these
+//	Compare   goes through all waiting blocks in the order of their keys, beside the runs of known blocks; its results
+//	          are one more run of these, and the pairs of blocks with one key
+//	EachPair  gives the pairs in the order of their references, so that neighbours on the disks come together
+//	Replace   corrects the known block of a key, when the caller finds that it is gone
 //
 // A run (run.go) is a file of sorted records that never changes. A stack (stack.go) is the runs of one kind; it joins
 // small runs into larger ones.
@@ -21,5 +23,5 @@
 // # After a crash
 //
 // A run gets its name when it is durable. Blocks are stored before their marks, and waiting blocks are removed after
-// their comparison is stored. So work may be done twice, but none is left out.
+// their pairs are stored. So work may be done twice, but none is left out.
 package catalogue

@@ -10,6 +10,9 @@ type cursor struct {
 	key  uint64 // of the first of them
 }
 
+// Pause is called between two steps of long work. An error ends the work.
+type Pause func() error
+
 // pauseEach is the number of records between two pauses. The use of each may take several reads.
 const pauseEach = 64
 

@@ -154,9 +154,3 @@ func (r *run) find(key uint64) ([]byte, error) {
 }
 
 func (r *run) close() { _ = r.file.Close() } // it was only read
-
-// remove closes the run and deletes its file.
-func (r *run) remove() error {
-	r.close()
-	return os.Remove(r.path)
-}

@@ -1,6 +1,9 @@
 package catalogue
 
-import "errors"
+import (
+	"errors"
+	"os"
+)
 
 // stack is the runs of one kind, the oldest first.
 type stack struct {
@@ -53,7 +56,10 @@ func (s *stack) push(pause Pause, fill func(*runWriter) error) error {
 		return err
 	}
 	r.close()
-	err = remove(s.runs[from : len(s.runs)-1])
+	for _, older := range s.runs[from : len(s.runs)-1] {
+		older.close()
+		err = errors.Join(err, os.Remove(older.path))
+	}
 	s.runs = append(s.runs[:from], joined)
 	return err
 }
@@ -105,12 +111,4 @@ func (s *stack) close() {
 		r.close()
 	}
 	s.runs = nil
-}
-
-// remove closes runs and deletes their files.
-func remove(runs []*run) (err error) {
-	for _, r := range runs {
-		err = errors.Join(err, r.remove())
-	}
-	return err
 }
