@@ -50,7 +50,7 @@ type entry struct {
 }
 
 var (
-	errDamaged = errors.New("it is damaged")
+	errDamaged = errors.New("it is damaged, so all blocks are looked up again")
 	errForeign = errors.New("it belongs to another pool")
 )
 
