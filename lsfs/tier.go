@@ -28,6 +28,7 @@ type tiers struct {
 	hurried bool // the last demotion was behind the writes
 	ticks   int
 	again   uint64 // checkpoint after which to look for strays again
+	stray   uint32 // the segment that the last search for strays found
 
 	demoted, promoted atomic.Int64 // bytes
 }
@@ -115,7 +116,8 @@ func (t *tiers) bringBack() bool {
 	if done < t.again || !t.segs.Strayed() {
 		return false
 	}
-	victim, log, later := t.strays(done)
+	victim, log, later := t.strays(done, t.stray)
+	t.stray = victim
 	switch {
 	case victim != format.NoSegment && t.core.roomToClean(victim):
 		t.crew.first.empty(victim, toClean)
@@ -136,13 +138,16 @@ func (t *tiers) bringBack() bool {
 }
 
 // strays looks for a segment on capacity that holds metadata and can be cleaned. log means that the log is on
-// capacity, later that there will be more to do after further checkpoints.
-func (t *tiers) strays(done uint64) (victim uint32, log, later bool) {
-	for _, d := range t.segs.Disks() {
+// capacity, later that there will be more to do after further checkpoints. Large disks have millions of segments, so
+// the search begins at from and ends at the first victim. The other results are incomplete then.
+func (t *tiers) strays(done uint64, from uint32) (victim uint32, log, later bool) {
+	all := t.segs.Disks()
+	first := max(slices.Index(all, t.segs.DiskOf(from)), 0)
+	for _, d := range slices.Concat(all[first:], all[:first]) {
 		if d.Class != disks.Capacity {
 			continue
 		}
-		for n, seg := range t.segs.ScanDisk(d) {
+		for n, seg := range t.segs.ScanRound(d, from) {
 			switch {
 			case !d.InUse():
 			case seg.State() == disks.SegmentNext, seg.State() == disks.SegmentOpen && seg.Stream() == streamLog:

@@ -365,7 +365,7 @@ func TestMetadataComesBack(t *testing.T) {
 	}
 	s.rooms().cleaner.turn.Unlock()
 	astray := func() bool {
-		victim, log, later := s.rooms().tiers.strays(1 << 62)
+		victim, log, later := s.rooms().tiers.strays(1<<62, 0)
 		return victim != format.NoSegment || log || later
 	}
 	if !astray() {
@@ -378,4 +378,38 @@ func TestMetadataComesBack(t *testing.T) {
 	r.cfg.Forget = []disks.ID{id}
 	s = r.start()
 	mustClose(t, s)
+}
+
+// TestStraySearch: a search for metadata on capacity goes on where it ended, and still misses none.
+func TestStraySearch(t *testing.T) {
+	oneClient(t)
+	t.Parallel()
+	s := newTiers(t, 16<<20, 16<<20, 16<<20).start()
+	defer mustClose(t, s)
+	poured(t, s, 1000)
+	sealOnCapacity(s)
+	s.rooms().cleaner.turn.Lock() // nothing moves
+	defer s.rooms().cleaner.turn.Unlock()
+	list := withBlocks(s, disks.Capacity)
+	if len(list) < 4 || s.segs.DiskOf(list[0]) == s.segs.DiskOf(list[len(list)-1]) {
+		t.Fatalf("segments %v are not on two disks", list)
+	}
+	addPages := func(bytes int32, segments ...uint32) {
+		for _, n := range segments {
+			s.segs.Change(func() { s.segs.AddPages(n, bytes) })
+		}
+	}
+	addPages(format.PageSize, list...)
+	for _, n := range list {
+		if victim, _, _ := s.rooms().tiers.strays(1<<62, n); victim != n {
+			t.Errorf("the search from segment %d finds %d", n, victim)
+		}
+	}
+	addPages(-format.PageSize, list[1:]...)
+	for _, from := range append(list, format.NoSegment) {
+		if victim, _, _ := s.rooms().tiers.strays(1<<62, from); victim != list[0] {
+			t.Errorf("the search from segment %d finds %d, want %d", from, victim, list[0])
+		}
+	}
+	addPages(-format.PageSize, list[0])
 }

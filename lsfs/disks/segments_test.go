@@ -148,3 +148,26 @@ func TestLoad(t *testing.T) {
 		t.Error("a root with live bytes on no disk is taken")
 	}
 }
+
+// TestScanRound: a scan visits each segment of its disk once and no other, wherever it is told to begin.
+func TestScanRound(t *testing.T) {
+	m := machine{}
+	for _, path := range []string{"a", "b", "c"} {
+		m.add(path, 20)
+	}
+	m.format(t, "a", "b", "c")
+	s := m.start(t, "a", "b", "c").segs
+	d := s.Disks()[1]
+	for from, first := range map[uint32]uint32{0: d.First, d.First + 5: d.First + 5, d.End() + 5: d.First} {
+		var got, want []uint32
+		for n := range s.ScanRound(d, from) {
+			got = append(got, n)
+		}
+		for i := range d.Count {
+			want = append(want, d.First+(first-d.First+i)%d.Count)
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("from %d: %v, want %v", from, got, want)
+		}
+	}
+}

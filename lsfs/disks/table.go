@@ -280,7 +280,7 @@ func (t *Segments) ScanRound(d *Disk, from uint32) iter.Seq2[uint32, *Segment] {
 				return
 			}
 		}
-		t.scan(d.First, from)(yield)
+		t.scan(d.First, min(from, d.End()))(yield)
 	}
 }
 
