@@ -224,3 +224,12 @@ func TestCellsReach(t *testing.T) {
 		}
 	}
 }
+
+// TestShelfRefusesFarPage: a page that the list of places has not reached yet gets no cell.
+func TestShelfRefusesFarPage(t *testing.T) {
+	s := &newShelving(t, 1).shelf
+	const far = 2 * reachStep
+	if s.put(far, make([]byte, format.PageSize)); s.count != 0 {
+		t.Errorf("%d cells", s.count)
+	}
+}
