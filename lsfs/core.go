@@ -60,10 +60,9 @@ func (c core) setFull(full bool) (news bool) {
 	return news
 }
 
-// readBlocks reads the blocks of list for which want returns true, past the cache. It calls use with the verified
-// bytes of each: as they are stored, or, for the member of a group, its content. n is the number of blocks that it
-// found.
-func (c core) readBlocks(ctx context.Context, list []BID, want func(e *format.Entry) bool,
+// readBlocks reads the blocks of list past the cache. It calls use with the verified bytes of each: as they are stored,
+// or, for the member of a group, its content. n is the number of blocks that it found.
+func (c core) readBlocks(ctx context.Context, list []BID,
 	use func(rc *readContext, l *located, stored []byte) error) (n int, err error) {
 	rc, err := c.leaseFor(ctx, len(list))
 	if err != nil {
@@ -74,7 +73,7 @@ func (c core) readBlocks(ctx context.Context, list []BID, want func(e *format.En
 	for i, b := range list {
 		var e format.Entry
 		_, err := c.entry(b, &e, func() {
-			if c.segs.Valid(e.Addr, uint32(e.Len)) && c.segs.There(e.Addr) && want(&e) {
+			if c.segs.Valid(e.Addr, uint32(e.Len)) && c.segs.There(e.Addr) {
 				rc.blocks = append(rc.blocks, located{index: i, bid: b, e: e})
 				c.segs.Hold(e.Addr)
 			}

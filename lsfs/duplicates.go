@@ -62,7 +62,7 @@ type mergeRun struct {
 	heirs  []catalogue.Block      // identities that replace known ones; not given to the catalogue yet
 	pairs  map[BID]pair
 	limit  int // of pairs
-	plain  [2][dedup.BlockSize]byte
+	proofs []proofBlock
 	words  []format.Merge
 	missed error // a page of a map that could not be read, and may name a pair
 }
@@ -82,7 +82,7 @@ type mergeStore interface {
 	peekWanted(low, end uint64, wanted pages.Wanted, use func(first uint64, page []byte)) error
 	holders() []*Volume
 	leafWalk(throttle readThrottle, f func(v vol.ID, first uint64, leaf uint32, data []byte)) *leafWalk
-	readBlocks(ctx context.Context, list []BID, want func(e *format.Entry) bool,
+	readBlocks(ctx context.Context, list []BID,
 		use func(rc *readContext, l *located, stored []byte) error) (n int, err error)
 	mergeBlocks(v vol.ID, words []format.Merge) (merged, error)
 	recallBlock(fp *dedup.Fingerprint, b BID)

@@ -490,7 +490,7 @@ func (d *driver) tier() error {
 		return err
 	}
 	// Blocks that cannot be read stay.
-	_, _ = core{s}.readBlocks(context.Background(), hot, func(*format.Entry) bool { return true },
+	_, _ = core{s}.readBlocks(context.Background(), hot,
 		func(rc *readContext, l *located, stored []byte) error {
 			s.heat.want(rc, l, stored)
 			return nil

@@ -8,7 +8,6 @@ import (
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/disks"
-	"github.com/twinsan/twinsan/lsfs/format"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -73,7 +72,7 @@ func TestPromotionVerifies(t *testing.T) {
 		block, _ := s.Volume(1).locate(0, nil)
 		var h heat
 		h.init()
-		_, err := core{s}.readBlocks(t.Context(), []BID{block.bid}, func(*format.Entry) bool { return true },
+		_, err := core{s}.readBlocks(t.Context(), []BID{block.bid},
 			func(rc *readContext, l *located, stored []byte) error {
 				h.want(rc, l, stored)
 				stored[9]++

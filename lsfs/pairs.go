@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/catalogue"
 	"github.com/twinsan/twinsan/lsfs/format"
 	"github.com/twinsan/twinsan/vol"
@@ -16,7 +15,7 @@ import (
 
 // Nothing leads from an identity to the blocks that are mapped to it, so merging walks the maps of volumes and
 // snapshots. Where a map names the first identity of a pair, it makes the map name the second. Before the first such
-// change both blocks are read, verified and compared: equal fingerprints alone are never enough.
+// change both blocks are read, verified and compared (pairproof.go): equal fingerprints alone are never enough.
 
 // pair is the equal identity into which another one can be merged.
 type pair struct {
@@ -133,29 +132,14 @@ func (f *mergeRun) merge() error {
 
 // mergeWords merges the words of one leaf and returns how many pairs are finished.
 func (f *mergeRun) mergeWords(volume vol.ID) (ended int, err error) {
-	n := 0
-	for _, m := range f.words {
-		p, ok := f.pairs[BID(m.From)]
-		if ok && !p.read {
-			if p.proven, err = f.prove(BID(m.From), p.to); err != nil {
-				return ended, err
-			}
-			p.read = true
-			if f.pairs[BID(m.From)] = p; !p.proven {
-				ended++ // dead, or damaged: scrub repairs it
-			}
-		}
-		if p.proven {
-			f.words[n] = m
-			n++
-		}
+	if ended, err = f.proveWords(); err != nil {
+		return ended, err
 	}
-	for words := f.words[:n]; len(words) > 0; {
+	proven := slices.DeleteFunc(f.words, func(m format.Merge) bool { return !f.pairs[BID(m.From)].proven })
+	for part := range slices.Chunk(proven, f.portion) {
 		if f.core.levels().short() {
 			return ended, errCrowded
 		}
-		part := words[:min(f.portion, len(words))]
-		words = words[len(part):]
 		done, err := f.core.mergeBlocks(volume, part)
 		if err != nil {
 			return ended, err
@@ -165,31 +149,4 @@ func (f *mergeRun) mergeWords(volume vol.ID) (ended int, err error) {
 	}
 	f.words = f.words[:0]
 	return ended, nil
-}
-
-// prove reads both blocks of a pair and compares them. The result holds as long as both identities live, because
-// their content never changes. A block that cannot be read is not an error.
-func (f *mergeRun) prove(from, to BID) (equal bool, err error) {
-	var fp dedup.Fingerprint
-	n, err := f.core.readBlocks(f.ctx, []BID{from, to}, func(e *format.Entry) bool {
-		fp = e.Fingerprint
-		return true
-	}, func(_ *readContext, l *located, stored []byte) error {
-		if l.e.Encoding == dedup.ZstdGroup {
-			copy(f.plain[l.index][:], stored)
-			return nil
-		}
-		return dedup.Decode(f.plain[l.index][:], l.e.Encoding, stored)
-	})
-	switch {
-	case n > 0 && err != nil: // damaged: scrub repairs it
-		return false, f.core.Failure()
-	case err != nil || n < 2:
-		return false, err
-	case f.plain[0] != f.plain[1]:
-		f.news.Error("blocks with one fingerprint differ", "bid", from, "other", to)
-		return false, nil
-	}
-	f.core.recallBlock(&fp, to)
-	return true, nil
 }

@@ -24,6 +24,24 @@ func (d parallelFlash) ReadAt(p []byte, off int64) error {
 	return d.Device.ReadAt(p, off)
 }
 
+// startPacedTiers starts a pool of a flash disk and a rotating one, which take their time.
+func startPacedTiers(t *testing.T) *Store {
+	r := newTiersOf(t, 4<<20, 1<<30, 1<<30)
+	r.cfg.ScrubInterval, r.cfg.MetadataBytes = -1, 32<<20
+	r.cfg.OpenDevice = func(path string) (device.Device, error) {
+		d, err := r.open(path)
+		paced := devicetest.Pace(d)
+		if path == "flash" {
+			paced.Set(450<<20, 0)
+			return parallelFlash{paced}, err
+		}
+		paced.Set(150<<20, 0)
+		paced.SetSeek(8 * time.Millisecond)
+		return paced, err
+	}
+	return r.start()
+}
+
 // overwriteAtRandom writes each block of volume 1 once, 64 at a time.
 func overwriteAtRandom(c *client, seq *vol.Seq, blocks int, shift uint64) {
 	for part := range slices.Chunk(rand.New(rand.NewPCG(shift, 1)).Perm(blocks), 64) {
@@ -52,20 +70,7 @@ func TestScrubRate(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const blocks = 32 << 10
-		r := newTiersOf(t, 4<<20, 1<<30, 1<<30)
-		r.cfg.ScrubInterval, r.cfg.MetadataBytes = -1, 32<<20
-		r.cfg.OpenDevice = func(path string) (device.Device, error) {
-			d, err := r.open(path)
-			paced := devicetest.Pace(d)
-			if path == "flash" {
-				paced.Set(450<<20, 0)
-				return parallelFlash{paced}, err
-			}
-			paced.Set(150<<20, 0)
-			paced.SetSeek(8 * time.Millisecond)
-			return paced, err
-		}
-		s := r.start()
+		s := startPacedTiers(t)
 		defer mustClose(t, s)
 		scrub := func(what string, least float64) {
 			if err := errors.Join(core{s}.turnTheLog(), s.checkpoint(), s.checkpoint()); err != nil {
