@@ -5,6 +5,7 @@ import (
 	"context"
 	"iter"
 	"math/bits"
+	"slices"
 	"time"
 
 	"github.com/twinsan/twinsan/dedup"
@@ -139,6 +140,7 @@ func (f *mergeRun) gather(low uint64) error {
 	if err := f.cat.Marks(g.Group, &g.Marks); err != nil {
 		return err
 	}
+	f.list = slices.Grow(f.list, groupSlots) // not under the lock: the copy of a long list would hold up writes
 	before, was := len(f.list), g.Marks
 	place := func(first uint64) uint64 { return first / format.EntriesPerPage % fillPages }
 	var stamps [fillPages]uint32
