@@ -205,19 +205,21 @@ func (c *cleaner) cleanAhead() {
 	if !over && (!idle || l.free >= ample) {
 		return
 	}
+	// Emptied segments count as garbage until two checkpoints are durable, so the aim is judged without them.
 	coming := c.segs.Returning()
-	dead := r.Garbage - int64(coming)*int64(c.segs.Bytes)
-	if !over && l.free+coming >= ample || over && dead < aim {
-		return // checkpoints will free enough
+	dead := func() int64 { return c.store.Room().Garbage - int64(coming)*int64(c.segs.Bytes) }
+	enough := func() bool { return over && dead() < aim || !over && c.store.levels().free+coming >= ample }
+	if enough() {
+		return
 	}
 	part := cleanTick / 4
 	switch {
-	case bound < dead:
+	case bound < dead():
 		part = cleanTick * 7 / 8
 	case over:
 		part = cleanTick / 2
 	}
-	for start := time.Now(); time.Since(start) < part; {
+	for start := time.Now(); time.Since(start) < part && !enough(); coming++ {
 		began := time.Now()
 		n, ok := c.victim(false)
 		if !ok {
@@ -227,13 +229,9 @@ func (c *cleaner) cleanAhead() {
 			return
 		}
 		c.crew.empty(n, why)
-		coming++
-		if over && c.store.Room().Garbage < aim {
-			break
-		}
 	}
 	if over && coming >= max(l.span/4, 1) {
-		c.store.askCheckpoint() // clean segments count as garbage until two checkpoints are durable
+		c.store.askCheckpoint()
 	}
 }
 

@@ -249,3 +249,50 @@ func TestRoomyPoolIsNotScanned(t *testing.T) {
 		}
 	})
 }
+
+// TestCleaningAheadEnds: the cleaner stops when the segments that it has emptied will bring the pool to its aim. They
+// become free only after checkpoints, so cleaning on would use up the room of operations.
+func TestCleaningAheadEnds(t *testing.T) {
+	oneClient(t)
+	t.Parallel()
+	for name, c := range map[string]struct {
+		blocks, garbageMax int
+		lacking            func(s *Store) int64 // segments that keep the pool from the aim
+	}{
+		"too much garbage": {6 << 10, 20, func(s *Store) int64 {
+			r := s.Room()
+			return (r.Garbage - r.Size/5*7/8) / int64(s.segs.Bytes)
+		}},
+		"few free segments": {8 << 10, 40, func(s *Store) int64 {
+			l := core{s}.levels()
+			return int64(l.goal() + 2*l.span - l.free)
+		}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t, 1, 64<<20)
+			r.cfg.ScrubInterval, r.cfg.GarbageMax = -1, c.garbageMax
+			s := r.start()
+			defer mustClose(t, s)
+			mustCreate(t, s, 1, uint64(c.blocks))
+			host, seq := newClient(t, s), vol.Seq(0)
+			fillNoise(host, &seq, c.blocks, 1)
+			for at := 0; at < c.blocks; at += 32 { // half of each segment dies
+				var data []byte
+				for i := range 16 {
+					data = append(data, noise(uint64(c.blocks+at+i+1))...)
+				}
+				seq++
+				host.must(host.write(1, seq, vol.BlockNo(at), data))
+			}
+			lacking := func() int64 {
+				synctest.Wait()
+				return c.lacking(s) - int64(s.segs.Returning())
+			}
+			before := lacking()
+			time.Sleep(2 * cleanTick)
+			if after := lacking(); before < 20 || after < -4 || after > 4 {
+				t.Errorf("%s: %d segments were lacking, and now %d are", name, before, after)
+			}
+		})
+	}
+}
