@@ -629,7 +629,7 @@ func TestDeterminism(t *testing.T) {
 	if seed == 0 {
 		seed = uint64(time.Now().UnixNano())
 	}
-	t.Logf("again: go test ./server/cluster -run TestDeterminism -cluster.seed %d", seed)
+	t.Logf("again: go test ./server/cluster/state -run TestDeterminism -cluster.seed %d", seed)
 	src := rand.New(rand.NewPCG(seed, 1))
 	b := newBench(t)
 	twin := NewMachine(must(Unmarshal(must(b.m.State.Marshal())(t)))(t))
@@ -638,8 +638,17 @@ func TestDeterminism(t *testing.T) {
 		h [32]byte
 	}
 	var old []kept
-	decided := map[kind]int{}
-	for i := range 6000 {
+	untried := map[kind]bool{} // no command of these kinds has taken effect
+	for k := kindJoin; k <= kindDiscovery; k++ {
+		untried[k] = true
+	}
+	for k := kindTrashVolume; k <= kindRemoveRelation; k++ {
+		if newCommand(k) != nil {
+			untried[k] = true
+		}
+	}
+	// Some kinds need a rare state, so some seeds need more commands.
+	for i := 0; i < 6000 || len(untried) > 0 && i < 60_000; i++ {
 		x := randomCommand(src, b.m.State)
 		env := Envelope{Now: day.Add(time.Duration(i) * time.Second), By: replication.NodeID(1 + i%3)}
 		binary.BigEndian.PutUint64(env.Request[:], uint64(src.IntN(1<<20))+1<<32)
@@ -657,7 +666,7 @@ func TestDeterminism(t *testing.T) {
 			t.Fatalf("command %d: %+v and %+v", i, r1, r2)
 		}
 		if r1.Code == CodeOK {
-			decided[x.Kind()]++
+			delete(untried, x.Kind())
 		}
 		if i%50 == 0 {
 			checkState(t, b.m.State)
@@ -677,18 +686,8 @@ func TestDeterminism(t *testing.T) {
 			t.Fatalf("state %d changed after it was published", i)
 		}
 	}
-	for k := kindJoin; k <= kindDiscovery; k++ {
-		if decided[k] == 0 {
-			t.Errorf("no command of kind %d took effect: the test is too weak", k)
-		}
-	}
-	for k := kindTrashVolume; k <= kindRemoveRelation; k++ {
-		if newCommand(k) == nil {
-			continue
-		}
-		if decided[k] == 0 {
-			t.Errorf("no command of kind %d took effect: the test is too weak", k)
-		}
+	for k := range untried {
+		t.Errorf("no command of kind %d took effect: the test is too weak", k)
 	}
 }
 
