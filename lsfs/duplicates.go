@@ -20,8 +20,8 @@ import (
 // The first part walks the identity pages, and adds the new identities to the catalogue. It skips those that an earlier
 // pass has added: the catalogue keeps a mark for each page. A page that has not changed since its mark is not read.
 //
-// In the second part the catalogue compares the added identities with those that it knows, and stores the pairs with
-// one key.
+// In the second part the catalogue looks up the key of each added identity. If a known identity has the same key, it
+// stores the two as a pair.
 //
 // The third part verifies and merges the pairs (pairs.go). If the known identity of a pair is gone, the new one takes
 // its place, and a second round compares these among themselves. An identity that outlives its merge is added again.

@@ -77,6 +77,14 @@ func unindex(s *Store, fp *dedup.Fingerprint) {
 	}
 }
 
+// unindexRun takes n blocks out of the index, from content(first) on.
+func unindexRun(c *client, content func(uint64) []byte, first uint64, n int) {
+	for i := range uint64(n) {
+		fp := c.red.Fingerprint(content(first + i))
+		unindex(c.s, &fp)
+	}
+}
+
 // putRun writes patterns from number n on to blocks from start on, and returns the next sequence.
 func putRun(c *client, v vol.ID, seq vol.Seq, start vol.BlockNo, n uint64, count int) vol.Seq {
 	for count > 0 {
@@ -192,10 +200,7 @@ func TestMergeShared(t *testing.T) {
 	c := newClient(t, s)
 	seq := putRun(c, 1, 1, 0, 1, 600)
 	<-s.filled
-	for n := uint64(1); n <= 600; n++ {
-		fp := c.red.Fingerprint(small(n))
-		unindex(s, &fp)
-	}
+	unindexRun(c, small, 1, 600)
 	seq = putRun(c, 1, seq, 1024, 1, 600)
 	c.must(&Op{Kind: OpSnapshot, Volume: 1, ID: vol.OpID{Epoch: 1, Seq: seq}, Snapshot: 9})
 	c.must(&Op{Kind: OpClone, Volume: 2, ID: vol.OpID{Epoch: 1, Seq: 1}, Start: 512, Count: 600, Source: 1,
@@ -352,9 +357,8 @@ func TestMergeLeavesDamage(t *testing.T) {
 		mustCreate(t, s, 1, 100)
 		c := newClient(t, s)
 		seq := putRun(c, 1, 1, 0, 1, 1)
-		fp := c.red.Fingerprint(small(1))
 		<-s.filled // or it is put back
-		unindex(s, &fp)
+		unindexRun(c, small, 1, 1)
 		putRun(c, 1, seq, 50, 1, 1)
 		n := 0
 		err := core{s}.eachEntryPage(nil, func(_ BID, page []byte) {
@@ -397,8 +401,7 @@ func TestMergeBesideUnreadablePage(t *testing.T) {
 		<-s.filled
 		seq := putRun(c, 1, 1, 0, 1, 300)
 		for _, n := range []uint64{1, 2} { // the second of each pair has pages of its own
-			fp := c.red.Fingerprint(small(n))
-			unindex(s, &fp)
+			unindexRun(c, small, n, 1)
 			seq = putRun(c, 1, putRun(c, 1, seq, vol.BlockNo(1000*n), n, 1), vol.BlockNo(1000*n+1), 1000*n, 200)
 		}
 		second, err := v.locate(1000, nil)

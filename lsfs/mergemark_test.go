@@ -113,19 +113,11 @@ func TestMergeDistrustsForeignMarks(t *testing.T) {
 	}
 }
 
-// unindexRun takes n patterns out of the index, from first on.
-func unindexRun(c *client, first uint64, n int) {
-	for i := range uint64(n) {
-		fp := c.red.Fingerprint(small(first + i))
-		unindex(c.s, &fp)
-	}
-}
-
 // startTwice is startCatalogued, after which the patterns from 500 on are stored once more behind the blocks.
 func startTwice(t *testing.T, blocks, twice int) (*Store, *client, vol.Seq) {
 	t.Helper()
 	s, c, seq := startCatalogued(t, t.TempDir(), 1, blocks)
-	unindexRun(c, 500, twice)
+	unindexRun(c, small, 500, twice)
 	return s, c, putRun(c, 1, seq, vol.BlockNo(blocks), 500, twice)
 }
 
@@ -182,7 +174,7 @@ func TestMergeOutlivesPartner(t *testing.T) {
 		if got := mustMerge(t, s); err != nil || got.Looked != again || got.Found != 0 {
 			t.Errorf("block %d dies: %v, then %+v; want %d looked up", dying, err, got, again)
 		}
-		unindexRun(c, 500, twice)
+		unindexRun(c, small, 500, twice)
 		putRun(c, 1, seq+1, blocks+100, 500, twice)
 		if got := mustMerge(t, s); got.Blocks != twice {
 			t.Errorf("block %d dies, and comes a third time: %+v", dying, got)
@@ -200,7 +192,7 @@ func TestMergeHeirs(t *testing.T) {
 	defer mustClose(t, s)
 	mustMerge(t, s)
 	seq = putRun(c, 1, putRun(c, 1, seq, 0, 1000, blocks), 0, 1, blocks)
-	unindexRun(c, 1, blocks)
+	unindexRun(c, small, 1, blocks)
 	putRun(c, 1, seq, blocks, 1, blocks)
 	if got := mustMerge(t, s); got.Blocks != blocks || s.stored.Load() != blocks {
 		t.Errorf("%+v; %d blocks are stored", got, s.stored.Load())
@@ -219,7 +211,7 @@ func TestMergeKeepsOrder(t *testing.T) {
 	commits := func(limit int) int64 {
 		s, c, seq := startCatalogued(t, t.TempDir(), 1, blocks)
 		defer mustClose(t, s)
-		unindexRun(c, 1, blocks)
+		unindexRun(c, small, 1, blocks)
 		putRun(c, 1, seq, blocks, 1, blocks)
 		cat, err := s.rooms().merger.open()
 		if err != nil {

@@ -24,11 +24,10 @@ func TestMergeRate(t *testing.T) {
 			mustCreate(t, s, 1, 2*blocks)
 			c, seq := newClient(t, s), vol.Seq(0)
 			fillNoise(c, &seq, blocks, 1)
+			unindexRun(c, noise, 1, blocks)
 			var image []byte
 			for i := range uint64(blocks) {
 				image = append(image, noise(i+1)...)
-				fp := c.red.Fingerprint(noise(i + 1))
-				unindex(s, &fp)
 			}
 			for at := 0; at < blocks; at += 128 {
 				seq++
@@ -66,14 +65,14 @@ func TestMergeProvesEachPair(t *testing.T) {
 	<-s.filled
 	v, c := mustCreate(t, s, 1, 4*format.WordsPerPage), newClient(t, s)
 	seq := putRun(c, 1, 1, 0, 1, blocks)
-	unindexRun(c, 1, blocks)
+	unindexRun(c, small, 1, blocks)
 	seq = putRun(c, 1, seq, format.WordsPerPage, 1, blocks)
 	for i := range vol.BlockNo(copies) {
-		unindexRun(c, 1, 1)
+		unindexRun(c, small, 1, 1)
 		seq = putRun(c, 1, seq, 2*format.WordsPerPage+i, 1, 1)
 	}
 	const forgedAt = 2*format.WordsPerPage + copies
-	unindexRun(c, 2, 1)
+	unindexRun(c, small, 2, 1)
 	forged := c.write(1, seq, forgedAt, small(9999))
 	forged.Blocks[0].Fingerprint = c.red.Fingerprint(small(2))
 	c.must(forged)
@@ -105,10 +104,7 @@ func TestMergeIntoGroups(t *testing.T) {
 		t.Fatal("no block is in a group")
 	}
 	c := newClient(t, s)
-	for i := range uint64(blocks) {
-		fp := c.red.Fingerprint(prose(i))
-		unindex(s, &fp)
-	}
+	unindexRun(c, prose, 0, blocks)
 	for _, id := range []vol.ID{2, 3} {
 		mustCreate(t, s, id, blocks)
 	}
