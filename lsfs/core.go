@@ -61,7 +61,8 @@ func (c core) setFull(full bool) (news bool) {
 }
 
 // readBlocks reads the blocks of list past the cache. It calls use with the verified bytes of each: as they are stored,
-// or, for the member of a group, its content. n is the number of blocks that it found.
+// or, for the member of a group, its content. n is the number of blocks that it found. It does not find a block whose
+// entry is on an unreadable page.
 func (c core) readBlocks(ctx context.Context, list []BID,
 	use func(rc *readContext, l *located, stored []byte) error) (n int, err error) {
 	rc, err := c.leaseFor(ctx, len(list))
@@ -78,7 +79,7 @@ func (c core) readBlocks(ctx context.Context, list []BID,
 				c.segs.Hold(e.Addr)
 			}
 		})
-		if err != nil {
+		if err != nil && !unreadable(err) {
 			c.letGo(rc)
 			return 0, err
 		}

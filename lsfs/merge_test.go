@@ -390,9 +390,24 @@ func TestMergeLeavesDamage(t *testing.T) {
 	}
 }
 
-// TestMergeBesideUnreadablePage: a page that one pair needs keeps no other pair from being merged.
+// pausedMerges is a store that calls a function between the proof of pairs and their merge.
+type pausedMerges struct {
+	mergeStore
+	proven func()
+}
+
+func (s pausedMerges) mergeBlocks(v vol.ID, words []format.Merge) (merged, error) {
+	s.proven()
+	return s.mergeStore.mergeBlocks(v, words)
+}
+
+// TestMergeBesideUnreadablePage: a page that one pair needs keeps no other pair from being merged, whenever it is lost.
 func TestMergeBesideUnreadablePage(t *testing.T) {
-	for _, kind := range []format.PageKind{format.WordPage, format.EntryPage} {
+	for name, test := range map[string]struct{ inMap, afterProof bool }{
+		"a leaf":                     {inMap: true},
+		"identities":                 {},
+		"identities after the proof": {afterProof: true},
+	} {
 		r := newRig(t, 4, 24<<20)
 		r.opts = func(c *Config) { c.ScrubInterval = -1 }
 		r.configure()
@@ -410,23 +425,27 @@ func TestMergeBesideUnreadablePage(t *testing.T) {
 		}
 		s.mu.RLock()
 		page, _, _, _ := s.pg.LeafOf(v.mapTree, 1000)
-		if kind == format.EntryPage {
+		if !test.inMap {
 			_, page, _ = s.entryOf(second.bid)
 		}
 		s.mu.RUnlock()
-		cat := &mapCatalogue{}
-		err = mergePass(t.Context(), s, pausedCatalogue{cat, func() error {
+		lose := sync.OnceFunc(func() {
 			r.spoilPage(s, page)
 			forgetPages(s)
+		})
+		cat := &mapCatalogue{}
+		f := newMergeRun(t.Context(), s, pausedCatalogue{cat, func() error {
+			if !test.afterProof {
+				lose()
+			}
 			return nil
 		}})
-		if kind == format.EntryPage { // it was lost too late for the first pass to leave it out
-			err = mergePass(t.Context(), s, cat)
-		}
+		f.core = pausedMerges{f.core, lose}
+		err = f.run()
 		// Only the scrub reports a page of identities. A pair in an unreadable map waits for the next pass.
-		if inMap := kind == format.WordPage; s.Merge().Blocks != 1 || unreadable(err) != inMap ||
-			(err != nil) != inMap || (cat.Waiting() == 1) != inMap {
-			t.Errorf("kind %d: %d blocks are merged, %d wait: %v", kind, s.Merge().Blocks, cat.Waiting(), err)
+		if s.Merge().Blocks != 1 || unreadable(err) != test.inMap || (err != nil) != test.inMap ||
+			(cat.Waiting() == 1) != test.inMap {
+			t.Errorf("%s: %d blocks are merged, %d wait: %v", name, s.Merge().Blocks, cat.Waiting(), err)
 		}
 		mustClose(t, s)
 	}

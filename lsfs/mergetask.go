@@ -16,7 +16,7 @@ type merged struct {
 }
 
 // mergeBlocks makes words of a volume's map name other identities with the same content. It leaves out words that
-// changed since they were looked for.
+// changed since they were looked for, and words that need an unreadable page.
 func (s core) mergeBlocks(volume vol.ID, words []format.Merge) (done merged, err error) {
 	err = s.inRole(func() error { return s.runMerges(volume, words, &done) })
 	return done, err
@@ -26,7 +26,7 @@ func (s core) runMerges(volume vol.ID, words []format.Merge, done *merged) error
 	live := words[:0]
 	for _, m := range words {
 		ok, err := s.stillMerges(volume, &m)
-		if err != nil {
+		if err != nil && !unreadable(err) {
 			return err
 		}
 		// An earlier word may take the last reference from the identity that this one would get. Then no start could

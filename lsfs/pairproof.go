@@ -70,7 +70,8 @@ func (f *mergeRun) prove(from, to BID, a, b *proofBlock) bool {
 		return false
 	}
 	if a.plain != b.plain {
-		f.news.Error("blocks with one fingerprint differ", "bid", from, "other", to)
+		// One of them does not fit its fingerprint. The pair is tried again, and merges once a scrub has repaired it.
+		f.news.Error("blocks with one fingerprint differ: start a scrub", "bid", from, "other", to)
 		return false
 	}
 	f.pairs[from] = pair{to: to, read: true, proven: true}
