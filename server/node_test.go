@@ -195,7 +195,12 @@ func (l *lab) config(name string, witness bool) *config.Config {
 
 func (l *lab) open(c *config.Config) *Node {
 	l.t.Helper()
-	n, err := Open(l.t.Context(), c, Options{Logger: slog.New(slog.DiscardHandler)})
+	return l.openLogged(c, slog.DiscardHandler)
+}
+
+func (l *lab) openLogged(c *config.Config, log slog.Handler) *Node {
+	l.t.Helper()
+	n, err := Open(l.t.Context(), c, Options{Logger: slog.New(log)})
 	if err != nil {
 		l.t.Fatal(err)
 	}

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -15,10 +16,12 @@ import (
 const (
 	// retireMax bounds the work that a node does for the others before it stops.
 	retireMax = 8 * time.Second
-	// leaveMax bounds one change of the record, which does not succeed without a quorum.
+	// leaveMax bounds taking one copy out of its in-sync set, which does not succeed without a quorum.
 	leaveMax = 2 * time.Second
 	// retireAt volumes move at the same time.
 	retireAt = 8
+	// giveAwayAgain is the pause between two attempts to give away a volume that has just come to this node.
+	giveAwayAgain = 10 * time.Millisecond
 )
 
 // Retire prepares this node to be stopped, so that the others go on without a pause: it gives leadership and its
@@ -40,20 +43,21 @@ func (n *Node) Retire(ctx context.Context) {
 	}
 	done()
 	moved := n.forEachVolume(ctx, func(v *replication.Volume) bool {
-		return n.giveAway(ctx, parts, v.ID())
-	})
-	left := n.forEachVolume(ctx, func(v *replication.Volume) bool {
-		owner := v.Status().Owner
-		if linked, _, _ := parts.replication.Peer(owner); owner == 0 || !linked {
-			return false // this may be the only copy in reach
-		}
-		once, done := context.WithTimeout(ctx, leaveMax)
-		defer done()
-		if err := v.Leave(once); err != nil {
-			n.log.Info("a copy is left in the in-sync set", "volume", v.ID(), "err", err)
+		if v.Status().Owner != n.cluster.Self() {
 			return false
 		}
-		return true
+		err := n.giveAway(ctx, parts, v.ID())
+		if err != nil && !errors.Is(err, ErrNotFound) {
+			n.log.Warn("the volume was not given away", "volume", v.ID(), "err", err)
+		}
+		return err == nil
+	})
+	left := n.forEachVolume(ctx, func(v *replication.Volume) bool {
+		err := n.withdraw(ctx, parts, v)
+		if err != nil && !errors.Is(err, errOnlyCopy) && !errors.Is(err, ErrNotFound) {
+			n.log.Info("a copy is left in the in-sync set", "volume", v.ID(), "err", err)
+		}
+		return err == nil
 	})
 	n.log.Info("node has retired", "moved", moved, "left", left, "took", time.Since(start).Round(time.Millisecond))
 }
@@ -81,23 +85,50 @@ func (n *Node) forEachVolume(ctx context.Context, f func(*replication.Volume) bo
 	return count
 }
 
-// giveAway moves a volume that this node owns to another one, and returns whether it did.
-func (n *Node) giveAway(ctx context.Context, parts *serving, id vol.ID) bool {
+// errOnlyCopy: no other copy of a volume is in sync and in reach.
+var errOnlyCopy = errors.New("no other node can take the volume over now")
+
+// giveAway moves a volume that this node owns to another one.
+func (n *Node) giveAway(ctx context.Context, parts *serving, id vol.ID) error {
 	state := n.cluster.State()
 	v := state.Replicated(id)
-	if v == nil || v.Record.Deleted || v.Record.Owner != n.cluster.Self() {
-		return false
+	if v == nil || v.Record.Deleted {
+		return fmt.Errorf("volume %d: %w", id, ErrNotFound)
 	}
 	to := n.mover.destination(state, parts, v)
 	if to == nil {
-		n.log.Warn("no other node can take the volume over now", "volume", v.Name)
-		return false
+		return fmt.Errorf("volume %s: %w", v.Name, errOnlyCopy)
 	}
-	if err := n.mover.moveHere(ctx, parts, v, to); err != nil {
-		n.log.Warn("the volume was not given away", "volume", v.Name, "err", err)
-		return false
+	return n.mover.moveHere(ctx, parts, v, to)
+}
+
+// withdraw takes this node's copy of a volume out of the in-sync set. Other nodes do not know that this one stops, and
+// may move the volume here until then: one that is overdrawn, drained or slow does. So it is given away once more.
+func (n *Node) withdraw(ctx context.Context, parts *serving, v *replication.Volume) error {
+	ctx, cancel := context.WithTimeout(ctx, leaveMax)
+	defer cancel()
+	self := n.cluster.Self()
+	for {
+		owner := v.Status().Owner
+		if owner != self {
+			if linked, _, _ := parts.replication.Peer(owner); !linked {
+				return errOnlyCopy
+			}
+			if err := v.Leave(ctx); err != nil || v.Status().Owner != self {
+				return err
+			}
+		}
+		err := n.giveAway(ctx, parts, v.ID())
+		if errors.Is(err, ErrNotReady) { // this node is still taking it over
+			select {
+			case <-time.After(giveAwayAgain):
+			case <-ctx.Done():
+				return err
+			}
+		} else if err != nil {
+			return err
+		}
 	}
-	return true
 }
 
 // Stopping returns what stopping this node now would cost, for the log: nil, or an error about volumes without another

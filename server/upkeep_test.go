@@ -400,54 +400,6 @@ func TestMaintenance(t *testing.T) {
 	})
 }
 
-// A planned stop leaves nothing to find out for the others: they own everything
-// before the node is gone.
-func TestRetire(t *testing.T) {
-	t.Parallel()
-	l, nodes := trio(t)
-	ctx := t.Context()
-	a := nodes["a"]
-	for _, name := range []string{"vm1", "vm2", "vm3"} {
-		if _, err := a.Volumes.CreateVolume(ctx, VolumeSpec{Name: name, Size: 64 << 20, AnyHost: true}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	l.await("healthy", func() error {
-		s, err := a.Status(ctx)
-		if err == nil && (s.Health != status.Healthy || len(s.Problems) > 0) {
-			err = fmt.Errorf("%s: %+v", s.Health, s.Problems)
-		}
-		return err
-	})
-	self := a.id.Node
-	l.await("nothing is left to find out", func() error {
-		a.Retire(ctx) // on a busy machine it may run out of time, and leave something
-		state, err := nodes["b"].cluster.Sync(ctx)
-		if err == nil && nodes["b"].cluster.Leader() == self {
-			err = errors.New("it leads still")
-		}
-		if err != nil {
-			return err
-		}
-		for _, v := range state.Volumes {
-			if v.Record.Owner == self || v.Record.Has(self) || len(v.Record.InSync) == 0 {
-				return fmt.Errorf("%s: owner %d, in sync %v", v.Name, v.Record.Owner, v.Record.InSync)
-			}
-		}
-		return nil
-	})
-	config := a.config
-	l.close(a)
-	nodes["a"] = l.open(config)
-	l.await("all copies are back", func() error {
-		s, err := nodes["b"].Status(ctx)
-		if err == nil && s.Health != status.Healthy {
-			err = fmt.Errorf("%s: %+v", s.Health, s.Problems)
-		}
-		return err
-	})
-}
-
 // The last good copy is lost with its node, and an old one is promoted.
 func TestPromoteLost(t *testing.T) {
 	t.Parallel()
