@@ -297,7 +297,8 @@ func (p *busyPool) cutPower() {
 	p.disks, p.names, p.cfg.Devices, p.cfg.Generation = left.disks, left.names, left.names, left.cfg.Generation
 }
 
-// startWithout gives a disk up, unless it holds log or metadata.
+// startWithout gives a disk up, unless it holds log, metadata or all free segments. If too few are left for cleaning,
+// the pool gets another disk.
 func (p *busyPool) startWithout(d disks.Info) {
 	was := p.disks[d.Path]
 	p.disks[d.Path], p.cfg.Forget = nil, []disks.ID{d.ID}
@@ -309,6 +310,10 @@ func (p *busyPool) startWithout(d disks.Info) {
 		return
 	}
 	p.disks[d.Path] = devicetest.New(1, was.Size())
+	if p.s.segs.Free() <= tightSegments {
+		_, err = p.s.AddDevice(p.t.Context(), p.newDisk(disks.Capacity, 16), disks.NewDisk{Class: disks.Capacity})
+		p.allow(err)
+	}
 }
 
 // finish gives the pool room, waits for drains and repairs beside the hosts, and has it scrubbed.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/twinsan/twinsan/lsfs/disks"
 )
@@ -40,27 +39,4 @@ func (c *cleaner) withRoomBeside(ctx context.Context, id disks.ID, begin func() 
 			}
 		}
 	}
-}
-
-// endCrampedDrains runs at a start. It ends all drains if the pool needs their devices after all.
-func (t tenant) endCrampedDrains(members *disks.Membership, news news) {
-	if !t.cramped() {
-		return
-	}
-	for _, path := range members.EndDrains() {
-		news.event(Event{Code: "device-drain-stuck", Text: fmt.Sprintf("device %s is in use again, because the other "+
-			"devices have too little room: repeat twinsan device drain or replace", path)})
-	}
-}
-
-// cramped says whether the room for a drain was lost with another device, or whether the first checkpoint might find
-// none: the first release begins drains without the reserve.
-func (t tenant) cramped() (yes bool) {
-	segs := t.state.segs
-	segs.Inspect(func() {
-		yes = slices.ContainsFunc(segs.Disks(), (*disks.Disk).Lost) &&
-			t.Fits(int64(segs.Active()), int64(segs.Free()), "") != nil
-	})
-	const opened = 2 // log and checkpoint each begin a new segment
-	return yes || t.unused() < t.unwritten()+opened*int64(segs.Bytes)
 }

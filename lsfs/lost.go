@@ -13,12 +13,15 @@ import (
 // blocks (Volume.Repair); the refetcher gets all the others. So only the content of the failed device travels between
 // nodes. When none of its blocks is missing any more, the device leaves the pool's list.
 
+// beginAnew is the remedy for a pool that cannot go on without a device.
+const beginAnew = "make the node's pool anew, and the other node fills it.\n  twinsan store salvage keeps what the " +
+	"other devices hold, so that only the rest moves; twinsan store rebuild keeps nothing"
+
 // explainLost adds cause and remedy to an error of a start, if the error comes from a device that was given up.
 func explainLost(err error) error {
 	if errors.Is(err, disks.ErrLost) {
 		return fmt.Errorf("%w\n  the device that was given up had metadata or the log, so this pool cannot be "+
-			"opened without it: make the node's pool anew, and the other node fills it.\n  twinsan store salvage "+
-			"keeps what the other devices hold, so that only the rest moves; twinsan store rebuild keeps nothing", err)
+			"opened without it: %s", err, beginAnew)
 	}
 	return err
 }

@@ -14,7 +14,10 @@ func Open(ctx context.Context, c Config) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	healed, err := s.takeOver()
+	healed := 0
+	if err = (tenant{&s.room, s}).findStartRoom(s.members, s.news); err == nil {
+		healed, err = s.takeOver()
+	}
 	if err != nil {
 		s.free()
 		return nil, fmt.Errorf("open pool %x: %w", s.id, err)
@@ -26,7 +29,6 @@ func Open(ctx context.Context, c Config) (*Store, error) {
 		s.news.Info("superblocks written anew", "copies", healed)
 	}
 	s.segs.Change(s.segs.BeginDrains)
-	tenant{&s.room, s}.endCrampedDrains(s.members, s.news)
 	if err := s.members.Persist(); err != nil {
 		s.free()
 		return nil, fmt.Errorf("open pool %x: record its devices: %w", s.id, err)

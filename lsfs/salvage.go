@@ -124,10 +124,13 @@ func (x *salvager) mustBeBroken(ctx context.Context) error {
 	if errors.Is(err, format.ErrVersion) {
 		return fmt.Errorf("a newer version of twinsan wrote this pool: salvage it with that version: %w", err)
 	}
+	if err == nil {
+		err = tenant{&s.room, s}.findStartRoom(s.members, s.news)
+		s.free()
+	}
 	if err != nil {
 		return ctx.Err()
 	}
-	s.free()
 	if len(c.Forget) == 0 {
 		return fmt.Errorf("%w, with all of its devices: start the node", ErrWhole)
 	}
