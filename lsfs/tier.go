@@ -25,6 +25,7 @@ type tiers struct {
 	crew *crew
 	span *atomic.Int32 // room.flashSpan
 
+	flash   flashScan
 	hurried bool // the last demotion was behind the writes
 	ticks   int
 	again   uint64 // checkpoint after which to look for strays again
@@ -81,11 +82,12 @@ func (t *tiers) demote() bool {
 		return false
 	}
 	_, done := t.core.checkpoints()
-	f := scanFlash(t.segs, done)
+	f := &t.flash
+	f.renew(t.segs, done)
 	room := max(t.segs.FreeOf(disks.Capacity)-capacityKept, 0)
 	soon := free + f.waiting + f.emptying
 	// Writes wait only for room that demotion can make.
-	t.span.Store(min(easy, (soon+min(int32(f.gain/int64(f.size)), room))/2))
+	t.span.Store(min(easy, (soon+min(int32(f.gain/int64(t.segs.Bytes)), room))/2))
 	behind := soon < ofFlash(t.segs, flashHurry) || free < easy
 	victim := f.victim(behind)
 	more := soon < ofFlash(t.segs, flashFree) && victim != format.NoSegment && room > 0

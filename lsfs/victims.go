@@ -1,9 +1,7 @@
 package lsfs
 
 import (
-	"cmp"
 	"math"
-	"slices"
 	"time"
 
 	"github.com/twinsan/twinsan/lsfs/disks"
@@ -30,19 +28,11 @@ type victimStore interface {
 	clock() uint64
 }
 
-// victim is a segment that is worth cleaning.
-type victim struct {
-	segment uint32
-	score   float64
-}
-
 const (
 	// A scan chooses victimsMax victims, which are valid for victimsLast: meanwhile other segments lose live blocks.
-	// With need only the first is taken. All three limits count for each scanSegments of the pool, so that a victim
-	// costs no more in a larger pool.
-	victimsMax   = 16
-	victimsLast  = time.Second
-	scanSegments = 1 << 16
+	// With need only the first is taken. All three limits count for each scanSegments of the pool.
+	victimsMax  = 16
+	victimsLast = time.Second
 	// usedMax is the largest part of a segment that may be live for cleaning to pay; usedNeed is the same when space
 	// is short.
 	usedMax, usedNeed = 0.9, 0.98
@@ -89,7 +79,7 @@ func (v *victims) take(done uint64) (n uint32, ok bool) {
 // those is the way to make that room.
 func (v *victims) scan(limit int, need, blocks bool, done uint64) {
 	size, clock := float64(v.segs.Bytes), float64(v.store.clock())
-	list, least := make([]victim, 0, 2*limit), math.Inf(-1)
+	rank := newRanking(limit)
 	for n, seg := range v.segs.Scan() {
 		if !seg.Cleanable(done) || !blocks && seg.Live() > 0 {
 			continue
@@ -104,15 +94,11 @@ func (v *victims) scan(limit int, need, blocks bool, done uint64) {
 		default:
 			continue
 		}
-		if score <= least || !v.yieldsRoom(n) {
-			continue
-		}
-		if list = append(list, victim{n, score}); len(list) == cap(list) {
-			list = bestVictims(list, limit)
-			least = list[limit-1].score
+		if rank.wants(score) && v.yieldsRoom(n) {
+			rank.add(n, score)
 		}
 	}
-	v.list = bestVictims(list, limit)
+	v.list = rank.best()
 }
 
 // yieldsRoom says whether a segment can be used again when it is empty. Cleaning a disk that is drained only takes
@@ -132,12 +118,4 @@ func moveCost(seg *disks.Segment, size uint32) float64 {
 		blocks += blocks / float64(mean) * format.MoveEntrySize
 	}
 	return (blocks + float64(seg.Pages())*(together+2)/together) / float64(size)
-}
-
-// bestVictims sorts a list, the best first, and cuts it to at most limit.
-func bestVictims(list []victim, limit int) []victim {
-	slices.SortFunc(list, func(a, b victim) int {
-		return cmp.Or(cmp.Compare(b.score, a.score), cmp.Compare(a.segment, b.segment))
-	})
-	return list[:min(limit, len(list))]
 }

@@ -27,8 +27,9 @@ func (c *scanCounter) clock() uint64 {
 	return 0
 }
 
-// newVictims chooses among segments that have 1 to count live bytes, in no order. count is a power of two.
-func newVictims(t *testing.T, count uint32) (*victims, *scanCounter) {
+// unevenSegments returns sealed segments on flash that have 1 to count live bytes, in no order. count is a power of
+// two.
+func unevenSegments(t *testing.T, count uint32) *disks.Segments {
 	t.Helper()
 	disk := &disks.Disk{Metered: device.Meter(devicetest.New(1, 1<<20)), Count: count}
 	segs, err := disks.New(new(sync.RWMutex), []*disks.Disk{disk}, count, format.SegmentMax)
@@ -39,8 +40,13 @@ func newVictims(t *testing.T, count uint32) (*victims, *scanCounter) {
 	for n := range count {
 		segs.AddLive(format.MakeAddr(n, 1), int32(n*7919%count+1))
 	}
+	return segs
+}
+
+// newVictims chooses among unevenSegments.
+func newVictims(t *testing.T, count uint32) (*victims, *scanCounter) {
 	store := &scanCounter{}
-	return &victims{store: store, segs: segs}, store
+	return &victims{store: store, segs: unevenSegments(t, count)}, store
 }
 
 // TestVictimsOfLargePools: the best segments come first, and a pool of four times the size needs a quarter of the
