@@ -62,7 +62,8 @@ type mergeRun struct {
 	groups []catalogue.GroupMarks // marks of the pages that list is from, ascending
 	heirs  []catalogue.Block      // identities that replace known ones; not given to the catalogue yet
 	pairs  map[BID]pair
-	limit  int // of pairs
+	paired []BID // the keys of pairs, in the order of their slots: neighbours share the read of their page
+	limit  int   // of pairs
 	proofs []proofBlock
 	words  []format.Merge
 	missed error // a page of a map that could not be read, and may name a pair
@@ -96,7 +97,9 @@ type mergeStore interface {
 func (f *mergeRun) run() error {
 	f.since = time.Now()
 	f.looked(f.cat.Waiting())
-	all := float64(max(1, f.core.identityPageCount()))
+	all := max(1, f.core.identityPageCount())
+	// A long list must not grow: nothing interrupts its copy, which may take 40 ms where fresh memory is slow.
+	f.list = make([]catalogue.Block, 0, min(all*format.EntriesPerPage, gatherMax)+groupSlots)
 	for low := range f.core.identityGroups() {
 		if err := f.pause(); err != nil {
 			return err
@@ -109,7 +112,7 @@ func (f *mergeRun) run() error {
 				return err
 			}
 		}
-		f.merger.at(min(1, float64(f.pages)/all) / 2)
+		f.merger.at(min(1, float64(f.pages)/float64(all)) / 2)
 	}
 	if err := f.add(); err != nil {
 		return err
@@ -140,7 +143,7 @@ func (f *mergeRun) gather(low uint64) error {
 	if err := f.cat.Marks(g.Group, &g.Marks); err != nil {
 		return err
 	}
-	f.list = slices.Grow(f.list, groupSlots) // not under the lock: the copy of a long list would hold up writes
+	f.list = slices.Grow(f.list, groupSlots) // the pool may have grown; append would copy the list under the lock
 	before, was := len(f.list), g.Marks
 	place := func(first uint64) uint64 { return first / format.EntriesPerPage % fillPages }
 	var stamps [fillPages]uint32

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"maps"
 	"slices"
 	"time"
 
@@ -56,6 +55,9 @@ func (f *mergeRun) verify(b, known BID) error {
 	}
 	to, alive, err := f.entry(known)
 	if alive && to.Fingerprint == from.Fingerprint && 0 < to.Refs && to.Refs < f.refsMax && !to.Lost() {
+		if _, again := f.pairs[b]; !again {
+			f.paired = append(f.paired, b)
+		}
 		f.pairs[b] = pair{to: known}
 	} else {
 		f.heirs = append(f.heirs, catalogue.Block{Key: catalogue.KeyOf(&from.Fingerprint), Ref: refOf(b)})
@@ -77,8 +79,7 @@ func (f *mergeRun) mergeVerified() error {
 	if err := f.merge(); err != nil {
 		return err
 	}
-	bySlot := func(a, b BID) int { return cmp.Compare(a.slot(), b.slot()) } // neighbours share the read of their page
-	for _, b := range slices.SortedFunc(maps.Keys(f.pairs), bySlot) {
+	for _, b := range f.paired {
 		e, alive, err := f.entry(b)
 		if err = cmp.Or(err, f.pause()); err != nil {
 			return err
@@ -88,6 +89,7 @@ func (f *mergeRun) mergeVerified() error {
 		}
 	}
 	clear(f.pairs)
+	f.paired = f.paired[:0]
 	err := f.cat.Replace(f.heirs, f.pause)
 	f.heirs = f.heirs[:0]
 	return cmp.Or(err, f.add())

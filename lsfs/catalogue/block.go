@@ -1,9 +1,7 @@
 package catalogue
 
 import (
-	"cmp"
 	"encoding/binary"
-	"slices"
 
 	"github.com/twinsan/twinsan/dedup"
 )
@@ -26,16 +24,11 @@ const blockBytes = 16
 
 func refOf(record []byte) uint64 { return binary.LittleEndian.Uint64(record[keyBytes:]) }
 
-func byKey(a, b Block) int {
-	if a.Key != b.Key {
-		return cmp.Compare(a.Key, b.Key)
-	}
-	return cmp.Compare(a.Ref, b.Ref)
-}
-
 // pushBlocks sorts blocks, and adds them to a stack as one run.
 func pushBlocks(s *stack, blocks []Block, pause Pause) error {
-	slices.SortFunc(blocks, byKey)
+	if err := sortBlocks(blocks, pause); err != nil {
+		return err
+	}
 	return s.push(pause, func(w *runWriter) (err error) {
 		var record [blockBytes]byte
 		for i := 0; i < len(blocks) && err == nil; i++ {
