@@ -25,7 +25,7 @@ func (t tenant) findStartRoom(members *disks.Membership, news news) error {
 				"other devices have too little room: repeat twinsan device drain or replace", path)})
 		}
 	}
-	// Later checkpoints can use the segments that the first ones free. The log cannot wait for them.
+	// Later checkpoints can use the segments that the first ones free. One more is kept for the log, to be safe.
 	if lost && !t.spares(max(cleanSegments-segs.Returning(), 1)) {
 		return fmt.Errorf("%w, and the others have %d free segments, too few for a start: %s", disks.ErrLost,
 			segs.Free(), beginAnew)
