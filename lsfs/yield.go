@@ -15,7 +15,7 @@ const yieldFrom = time.Millisecond
 // yield counts a step of background work. If operations have run meanwhile, it pauses for as long as the work took, at
 // most cleanTick. It returns at once when stop is closed. The caller has no lock.
 //
-// The work's own commits count as operations. So trims and merges always pause, which spares hosts that only read.
+// The work's own commits count as operations. So trims and merges pause even beside hosts that only read.
 func (r *room) yield(y *yielding, worked time.Duration, stop <-chan struct{}) {
 	if y.worked += worked; y.worked < yieldFrom {
 		return

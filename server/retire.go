@@ -53,7 +53,7 @@ func (n *Node) Retire(ctx context.Context) {
 		return err == nil
 	})
 	left := n.forEachVolume(ctx, func(v *replication.Volume) bool {
-		err := n.withdraw(ctx, parts, v)
+		err := n.leaveSet(ctx, parts, v)
 		if err != nil && !errors.Is(err, errOnlyCopy) && !errors.Is(err, ErrNotFound) {
 			n.log.Info("a copy is left in the in-sync set", "volume", v.ID(), "err", err)
 		}
@@ -102,9 +102,9 @@ func (n *Node) giveAway(ctx context.Context, parts *serving, id vol.ID) error {
 	return n.mover.moveHere(ctx, parts, v, to)
 }
 
-// withdraw takes this node's copy of a volume out of the in-sync set. Other nodes do not know that this one stops, and
-// may move the volume here until then: one that is overdrawn, drained or slow does. So it is given away once more.
-func (n *Node) withdraw(ctx context.Context, parts *serving, v *replication.Volume) error {
+// leaveSet takes this node's copy of a volume out of the in-sync set. Other nodes do not know that this node stops, so
+// an overdrawn, drained or slow node may have moved the volume here. Then leaveSet gives the volume away first.
+func (n *Node) leaveSet(ctx context.Context, parts *serving, v *replication.Volume) error {
 	ctx, cancel := context.WithTimeout(ctx, leaveMax)
 	defer cancel()
 	self := n.cluster.Self()

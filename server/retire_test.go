@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
 	"sync/atomic"
 	"testing"
 
@@ -102,7 +101,7 @@ func TestRetireGivesBack(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r := state.Volumes[0].Record; log.do.Load() != nil || slices.Contains(r.InSync, a.id.Node) {
+	if r := state.Volumes[0].Record; log.do.Load() != nil || r.Has(a.id.Node) {
 		t.Errorf("moved back: %t; owner %d, in sync %v", log.do.Load() == nil, r.Owner, r.InSync)
 	}
 }
