@@ -110,6 +110,15 @@ func ClassOf(path string) disks.Class {
 	return disks.Flash
 }
 
+// Identify records the UUID of each device that stands at its path.
+func (r *Record) Identify() {
+	for i := range r.Devices {
+		if sb := SuperblockOf(r.Devices[i].Path, r.Pool); sb != nil {
+			r.Devices[i].UUID = uuid.UUID(sb.Device).String()
+		}
+	}
+}
+
 // InStep returns the path of a device if it was there whenever the pool wrote its superblocks. The device is recognised
 // by its superblock: the names of disks change when one of them dies.
 func (r *Record) InStep(device int) (path string, ok bool) {

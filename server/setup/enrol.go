@@ -227,6 +227,7 @@ func formatPool(ctx context.Context, c *config.Config, wipe bool) error {
 		err = blank(c.Store.L2, format.PageSize)
 	}
 	if err == nil {
+		record.Identify() // a disk may die before the first start
 		err = record.Write(c.DataDir)
 	}
 	if err == nil {
