@@ -1,10 +1,13 @@
 package lsfs
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/twinsan/twinsan/lsfs/disks"
+	"github.com/twinsan/twinsan/lsfs/format"
 )
 
 // An administrator can give up a device that has failed for good (Config.Forget). The pool then opens without the
@@ -26,20 +29,55 @@ func explainLost(err error) error {
 	return err
 }
 
-// leaveLost makes the cleaner leave the segments of devices alone that were given up. It runs while the store opens.
-func (s *state) leaveLost(news news) error {
+// NeedsMissing says whether a pool that no process serves cannot go on without its missing and stale devices. It writes
+// nothing, and takes as long as a start.
+func NeedsMissing(ctx context.Context, c Config) bool {
+	_, err := tryWithoutMissing(ctx, readOnly(c))
+	return errors.Is(err, disks.ErrLost)
+}
+
+// tryWithoutMissing returns the error of a start that gives up all missing and stale devices, or else those of them
+// that no earlier start gave up. It writes nothing.
+func tryWithoutMissing(ctx context.Context, c Config) (missing []disks.ID, err error) {
+	set, err := c.withDefaults()
+	if err != nil {
+		return nil, err
+	}
+	present, sb, err := set.search().Remains()
+	if err != nil {
+		return nil, err
+	}
+	for _, d := range present {
+		_ = d.Close()
+	}
+	c.Event, c.Logger, c.Forget = nil, nil, nil
+	for _, m := range sb.Members {
+		if m.State != format.MemberLost {
+			c.Forget = append(c.Forget, m.Device) // a start uses a good device all the same
+		}
+	}
+	s, err := open(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	defer s.free()
 	for _, d := range s.segs.Disks() {
-		if !d.Lost() {
+		if d.Lost() && slices.Contains(c.Forget, d.ID) {
+			missing = append(missing, d.ID)
+		}
+	}
+	return missing, tenant{&s.room, s}.findStartRoom(s.members, s.news)
+}
+
+// announceLost reports the devices that were given up, once it is sure that the store starts.
+func announceLost(devices []disks.Info, news news) {
+	for _, d := range devices {
+		if d.State != disks.Lost {
 			continue
 		}
-		live, err := s.segs.LeaveLost(d)
-		if err != nil {
-			return err
-		}
-		news.Error("a device was given up", "device", d.ID.String(), "bytes", live)
+		news.Error("a device was given up", "device", d.ID.String(), "bytes", d.LiveBytes)
 		news.event(Event{Code: "device-lost",
 			Text: fmt.Sprintf("device %s was given up: %d bytes of blocks that stood there are being fetched "+
-				"from the other node", d.ID, live)})
+				"from the other node", d.ID, d.LiveBytes)})
 	}
-	return nil
 }

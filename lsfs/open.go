@@ -33,6 +33,7 @@ func Open(ctx context.Context, c Config) (*Store, error) {
 		s.free()
 		return nil, fmt.Errorf("open pool %x: record its devices: %w", s.id, err)
 	}
+	announceLost(s.Devices(), s.news)
 	s.committing.Go(s.committer)
 	for _, loop := range []func(){func() { s.log.flush.loop(s.stop) }, s.ckpt.loop, s.fillIndex} {
 		s.running.Go(loop)

@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/device"
-	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/lsfs/format"
 )
 
@@ -100,40 +98,15 @@ func (x *salvager) run(ctx context.Context, c Config, dryRun bool,
 
 // mustBeBroken refuses a pool that opens.
 func (x *salvager) mustBeBroken(ctx context.Context) error {
-	c := *x.c
-	set, err := c.withDefaults()
-	if err != nil {
-		return err
-	}
-	members, sb, err := set.search().Remains()
-	if err != nil {
-		return err
-	}
-	for _, m := range members {
-		_ = m.Close()
-	}
-	for i := range sb.Members {
-		if !slices.ContainsFunc(members, func(m *disks.Disk) bool {
-			return m.ID == sb.Members[i].Device
-		}) && sb.Members[i].State != format.MemberLost {
-			c.Forget = append(c.Forget, sb.Members[i].Device)
-		}
-	}
-	c.Event, c.Logger = nil, nil
-	s, err := open(ctx, c)
-	if errors.Is(err, format.ErrVersion) {
+	missing, err := tryWithoutMissing(ctx, *x.c)
+	switch {
+	case errors.Is(err, format.ErrVersion):
 		return fmt.Errorf("a newer version of twinsan wrote this pool: salvage it with that version: %w", err)
-	}
-	if err == nil {
-		err = tenant{&s.room, s}.findStartRoom(s.members, s.news)
-		s.free()
-	}
-	if err != nil {
+	case err != nil:
 		return ctx.Err()
-	}
-	if len(c.Forget) == 0 {
+	case len(missing) == 0:
 		return fmt.Errorf("%w, with all of its devices: start the node", ErrWhole)
 	}
 	return fmt.Errorf("%w without device %s: no metadata stood there. Give it up: twinsan store forget %s", ErrWhole,
-		disks.ID(c.Forget[0]), disks.ID(c.Forget[0]))
+		missing[0], missing[0])
 }

@@ -325,6 +325,9 @@ func TestSalvage(t *testing.T) {
 			if _, err := Open(ctx, forget); !errors.Is(err, disks.ErrLost) {
 				t.Fatalf("the pool without %s: %v", lost.Path, err)
 			}
+			if !NeedsMissing(ctx, r.cfg) {
+				t.Errorf("the pool seems to open without %s", lost.Path)
+			}
 			if report, err := Salvage(ctx, r.cfg, true, nil); err != nil || report.Segments == 0 || report.Blocks != 0 {
 				t.Fatalf("dry run: %+v %v", report, err)
 			}

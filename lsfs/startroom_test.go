@@ -83,15 +83,21 @@ func mustSalvage(t *testing.T, r *rig) {
 	mustClose(t, s)
 }
 
-// TestLostRoomComesBack: a start that is refused for lack of room changes nothing, so the disk can be put back.
+// TestLostRoomComesBack: a start that is refused for lack of room changes nothing and reports no loss, so the
+// disk can be put back.
 func TestLostRoomComesBack(t *testing.T) {
 	oneClient(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		without, whole := loseBehindFullFlash(t, 1, 1)
+		var told heard
+		without.cfg.Event = told.hear
 		if s, err := Open(t.Context(), without.cfg); err == nil {
 			_ = s.Close()
 			t.Fatal("the pool opens")
+		}
+		if events := told.of("device-lost"); len(events) > 0 || !NeedsMissing(t.Context(), without.cfg) {
+			t.Errorf("events: %v", events)
 		}
 		s := whole.start()
 		defer mustClose(t, s)

@@ -105,7 +105,7 @@ func load(ctx context.Context, c Config) (s *Store, err error) {
 		return nil, fmt.Errorf("open pool %x: %w", sb.Pool, explainLost(err))
 	}
 	s.keepBudget(reserved)
-	if err = s.leaveLost(s.news); err != nil {
+	if err = s.segs.LeaveLost(); err != nil {
 		return nil, fmt.Errorf("open pool %x: %w", sb.Pool, explainLost(err))
 	}
 	return s, nil

@@ -214,6 +214,10 @@ func TestForgetAndRebuild(t *testing.T) {
 	if err := setup.ForgetDevice(c, d.UUID, true); err != nil {
 		t.Errorf("a stale device is not forgotten: %v", err)
 	}
+	if _, err := setup.SalvageStore(ctx, c, true, nil); !errors.Is(err, ErrRefused) ||
+		!strings.Contains(err.Error(), "store forget "+d.UUID) || setup.NeedsSalvage(ctx, c) {
+		t.Errorf("a pool that opens without its stale device is salvaged: %v", err)
+	}
 	if err := os.Remove(second); err != nil {
 		t.Fatal(err)
 	}

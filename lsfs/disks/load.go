@@ -115,18 +115,23 @@ func (t *Segments) Flush() error {
 	return nil
 }
 
-// LeaveLost makes the cleaner leave the segments of a lost disk alone. It fails if such a segment holds metadata or is
-// the next one of the log. live is the number of bytes that have to be repaired.
-func (t *Segments) LeaveLost(d *Disk) (live int64, err error) {
-	for n := d.First; n < d.End(); n++ {
-		seg := &t.all[n]
-		if seg.pages > 0 || seg.state == SegmentNext {
-			return 0, fmt.Errorf("segment %d of device %s holds metadata: %w", n, d.ID, ErrLost)
+// LeaveLost makes the cleaner leave the segments of lost disks alone. It fails if such a segment holds metadata or is
+// the next one of the log.
+func (t *Segments) LeaveLost() error {
+	for _, d := range t.Disks() {
+		if !d.Lost() {
+			continue
 		}
-		seg.bad = true
+		for n := d.First; n < d.End(); n++ {
+			seg := &t.all[n]
+			if seg.pages > 0 || seg.state == SegmentNext {
+				return fmt.Errorf("segment %d of device %s holds metadata: %w", n, d.ID, ErrLost)
+			}
+			seg.bad = true
+		}
+		d.begun = d.census.Used
 	}
-	d.begun = d.census.Used
-	return d.begun, nil
+	return nil
 }
 
 // BeginDrains notes how much there is to move from disks that a start finds being drained.

@@ -94,10 +94,10 @@ func SalvageStore(ctx context.Context, c *config.Config, dryRun bool,
 	return s, nil
 }
 
-// NeedsSalvage says whether the pool of this stopped node does not open, and can be salvaged.
+// NeedsSalvage says whether the pool of this stopped node does not open without its missing and stale devices.
 func NeedsSalvage(ctx context.Context, c *config.Config) bool {
 	_, options, err := salvageOptions(c, true)
-	return err == nil && lsfs.Salvageable(ctx, options) == nil
+	return err == nil && lsfs.NeedsMissing(ctx, options)
 }
 
 // salvageOptions returns the record of a stopped node's pool, and the options for a look at the remaining devices.
@@ -110,7 +110,6 @@ func salvageOptions(c *config.Config, dryRun bool) (record *pool.Record, options
 	if options, err = idle.Options(c); err == nil {
 		err = mustBeStopped(&options, dryRun)
 	}
-	options.Forget = nil // a missing device is given up in any case
 	return record, options, err
 }
 
