@@ -18,14 +18,18 @@ func (f *forgottenPage) text(p *printer) {
 	p.line("device %s is given up: the node opens its pool without it", f.Device)
 }
 
+const needsSalvage = "The pool does not open: a missing device held log, maps or the last free segments. A salvage " +
+	"keeps the blocks on the other devices."
+
 func (a storeCommands) forget() *cobra.Command {
 	var k storeLoss
 	c := &cobra.Command{
 		Use: "forget DEVICE", Short: "Give up a failed disk, so that this node starts without it",
 		Long: `Give up a failed disk, so that this node starts without it. DEVICE is the UUID that the
 failed start names. This works for disks of class capacity, which hold cold data only:
-the node fetches their blocks from the other node by itself when it runs. If the disk
-held metadata, the command says so, and the node needs a new pool: twinsan store salvage.`,
+the node fetches their blocks from the other node by itself when it runs. If the pool
+cannot do without the disk, the command says so first, and the node needs a new pool:
+twinsan store salvage.`,
 		Args: arguments("DEVICE"),
 		RunE: func(c *cobra.Command, args []string) error {
 			file, err := config.Load(a.configPath())
@@ -40,6 +44,10 @@ held metadata, the command says so, and the node needs a new pool: twinsan store
 			}
 			effect := fmt.Sprintf("Node %s gives up the data on device %s. If the disk works again later, the node "+
 				"takes it only as a new one.", file.Name, args[0])
+			salvage := setup.NeedsSalvage(c.Context(), file)
+			if salvage {
+				effect += "\n" + needsSalvage
+			}
 			if k.dryRun {
 				fmt.Fprintln(a.err, effect)
 				return nil
@@ -50,9 +58,8 @@ held metadata, the command says so, and the node needs a new pool: twinsan store
 			if err := setup.ForgetDevice(file, args[0], false); err != nil {
 				return err
 			}
-			if setup.NeedsSalvage(c.Context(), file) {
-				fmt.Fprintln(a.err, "That device held metadata: the pool does not open without it. A salvage keeps "+
-					"the blocks on the other devices.")
+			if salvage {
+				fmt.Fprintln(a.err, needsSalvage)
 				a.next("twinsan store salvage")
 			} else {
 				a.nextServe()
