@@ -250,7 +250,7 @@ func (p *busyPool) disturb() {
 		p.cutPower()
 		p.s = p.start()
 		p.resume()
-	case 11 <= k && k < 14 && d.Class == disks.Capacity && !hasLostDisk(s):
+	case 11 <= k && k < 14 && d.Class == disks.Capacity && len(all) > 1 && !hasLostDisk(s):
 		p.cutPower()
 		p.startWithout(d)
 		p.resume()

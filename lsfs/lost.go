@@ -4,10 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/twinsan/twinsan/lsfs/disks"
-	"github.com/twinsan/twinsan/lsfs/format"
 )
 
 // An administrator can give up a device that has failed for good (Config.Forget). The pool then opens without the
@@ -36,36 +34,23 @@ func NeedsMissing(ctx context.Context, c Config) bool {
 	return errors.Is(err, disks.ErrLost)
 }
 
-// tryWithoutMissing returns the error of a start that gives up all missing and stale devices, or else those of them
-// that no earlier start gave up. It writes nothing.
+// UsableDevices returns the paths of the devices that a start would use. No process may serve the pool.
+func UsableDevices(c Config) map[disks.ID]string {
+	c = readOnly(c)
+	usable, _ := c.search().Attendance()
+	return usable
+}
+
+// tryWithoutMissing returns the devices that a start would miss, and the error of a start that gives them up. It writes
+// nothing.
 func tryWithoutMissing(ctx context.Context, c Config) (missing []disks.ID, err error) {
-	set, err := c.withDefaults()
-	if err != nil {
-		return nil, err
-	}
-	present, sb, err := set.search().Remains()
-	if err != nil {
-		return nil, err
-	}
-	for _, d := range present {
-		_ = d.Close()
-	}
-	c.Event, c.Logger, c.Forget = nil, nil, nil
-	for _, m := range sb.Members {
-		if m.State != format.MemberLost {
-			c.Forget = append(c.Forget, m.Device) // a start uses a good device all the same
-		}
-	}
+	_, missing = c.search().Attendance()
+	c.Event, c.Logger, c.Forget = nil, nil, missing
 	s, err := open(ctx, c)
 	if err != nil {
-		return nil, err
+		return missing, err
 	}
 	defer s.free()
-	for _, d := range s.segs.Disks() {
-		if d.Lost() && slices.Contains(c.Forget, d.ID) {
-			missing = append(missing, d.ID)
-		}
-	}
 	return missing, tenant{&s.room, s}.findStartRoom(s.members, s.news)
 }
 

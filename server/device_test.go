@@ -290,10 +290,23 @@ func TestForgetBySuperblock(t *testing.T) {
 		!strings.Contains(err.Error(), moved) {
 		t.Errorf("a device that has another name: %v", err)
 	}
+	// A start refuses a device that was cut off, so there must be a way to give it up.
+	if err := os.Truncate(moved, 128<<20); err != nil {
+		t.Fatal(err)
+	}
+	if err := setup.ForgetDevice(c, d.UUID, true); err != nil {
+		t.Errorf("a device that was cut off: %v", err)
+	}
 	if err := errors.Join(os.Remove(moved), os.Rename(first, second)); err != nil {
 		t.Fatal(err)
 	}
 	if err := setup.ForgetDevice(c, d.UUID, true); err != nil {
 		t.Errorf("a dead device whose name another one has: %v", err)
+	}
+	if err := os.Rename(second, moved); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := setup.SalvageStore(ctx, c, true, nil); !errors.Is(err, ErrRefused) || setup.NeedsSalvage(ctx, c) {
+		t.Errorf("a pool whose flash has only another name is salvaged: %v", err)
 	}
 }

@@ -83,3 +83,23 @@ func TestForget(t *testing.T) {
 	}
 	_ = found[0].Close()
 }
+
+// TestForgottenComesBack: a disk that is back before the start is used, also under another name.
+func TestForgottenComesBack(t *testing.T) {
+	m := machine{}
+	m.add("a", 30)
+	m.add("b", 10)
+	m.format(t, "a", "b")
+	back := m.start(t, "a", "b").disk("b").ID
+	m["c"] = m["b"]
+	delete(m, "b")
+	c := m.search("a", "b")
+	c.Forget, c.More = []ID{back}, func() []string { return []string{"c"} }
+	found, _, err := c.Import()
+	if err != nil || len(found) != 2 || found[1].Lost() {
+		t.Fatalf("%d disks: %v", len(found), err)
+	}
+	for _, d := range found {
+		_ = d.Close()
+	}
+}

@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/google/uuid"
 	"github.com/twinsan/twinsan/lsfs/device"
@@ -117,25 +116,4 @@ func (r *Record) Identify() {
 			r.Devices[i].UUID = uuid.UUID(sb.Device).String()
 		}
 	}
-}
-
-// InStep returns the path of a device if it was there whenever the pool wrote its superblocks. The device is recognised
-// by its superblock: the names of disks change when one of them dies.
-func (r *Record) InStep(device int) (path string, ok bool) {
-	known := []string{}
-	for _, d := range r.Devices {
-		known = append(known, d.Path)
-	}
-	own, newest := uint64(0), uint64(0)
-	for _, p := range append(known, r.Elsewhere(known)...) {
-		sb := SuperblockOf(p, r.Pool)
-		if sb == nil {
-			continue
-		}
-		newest = max(newest, sb.Sequence)
-		if strings.EqualFold(uuid.UUID(sb.Device).String(), r.Devices[device].UUID) {
-			path, own = p, sb.Sequence
-		}
-	}
-	return path, own != 0 && newest <= own+1 // +1: the power failed while they were written
 }

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/server/cluster"
 	"github.com/twinsan/twinsan/server/config"
@@ -37,8 +38,8 @@ func OnlyCopies(c *config.Config) (names []string, err error) {
 }
 
 // ForgetDevice records that a device of this node's pool has failed for good, so that the next start opens the pool
-// without it. id is its uuid, or the beginning of it. The node must not be running. A device that is there and in step
-// with the others is refused. With dryRun nothing changes.
+// without it. id is its uuid, or the beginning of it. The node must not be running. A device that a start would use
+// is refused. With dryRun nothing changes.
 func ForgetDevice(c *config.Config, id string, dryRun bool) error {
 	if lock, err := cluster.LockDir(c.DataDir); err == nil {
 		defer lock.Close()
@@ -65,9 +66,16 @@ func ForgetDevice(c *config.Config, id string, dryRun bool) error {
 		return fmt.Errorf("%w: it is the only device of this node's pool\n  make the pool anew on others: twinsan "+
 			"store rebuild", cluster.ErrRefused)
 	}
-	if path, ok := record.InStep(at); ok {
-		return fmt.Errorf("%w: device %s is there (%s)\n  drain it while the node runs: twinsan device drain %s %s",
-			cluster.ErrRefused, id, path, c.Name, path)
+	options, err := stoppedStore(c, nil)
+	if err != nil {
+		return err
+	}
+	for usable, path := range lsfs.UsableDevices(options) {
+		if strings.EqualFold(usable.String(), record.Devices[at].UUID) {
+			return fmt.Errorf("%w: device %s is there (%s)\n  drain it while the node runs: twinsan device drain %s "+
+				"%s\n  if its errors keep the node from running, take it out of the machine first", cluster.ErrRefused,
+				id, path, c.Name, path)
+		}
 	}
 	if dryRun {
 		return nil
