@@ -12,10 +12,16 @@ import (
 type forgottenPage struct {
 	version1
 	Device string `json:"device"`
+	// NeedsSalvage: the pool does not open without the device.
+	NeedsSalvage bool `json:"needs_salvage,omitempty"`
 }
 
 func (f *forgottenPage) text(p *printer) {
-	p.line("device %s is given up: the node opens its pool without it", f.Device)
+	if f.NeedsSalvage {
+		p.line("device %s is given up. %s", f.Device, needsSalvage)
+	} else {
+		p.line("device %s is given up: the node opens its pool without it", f.Device)
+	}
 }
 
 const needsSalvage = "The pool does not open: a missing device held log, maps or the last free segments. A salvage " +
@@ -59,12 +65,11 @@ twinsan store salvage.`,
 				return err
 			}
 			if salvage {
-				fmt.Fprintln(a.err, needsSalvage)
 				a.next("twinsan store salvage")
 			} else {
 				a.nextServe()
 			}
-			return a.print(&forgottenPage{v1Header, args[0]})
+			return a.print(&forgottenPage{v1Header, args[0], salvage})
 		},
 	}
 	k.flags(c)

@@ -33,9 +33,9 @@ func TestForgetNamesNextStep(t *testing.T) {
 			strings.Contains(errs, needsSalvage) != salvage {
 			t.Errorf("without %s, only shown: exit %d, %s", disk, code, errs)
 		}
-		if _, errs, code := c.run(t.Context(), append(forget, "--yes")...); code != exitDone ||
-			strings.Contains(errs, "twinsan store salvage") != salvage {
-			t.Errorf("without %s: exit %d, %s", disk, code, errs)
+		if out, errs, code := c.run(t.Context(), append(forget, "--yes")...); code != exitDone ||
+			strings.Contains(errs, "twinsan store salvage") != salvage || strings.Contains(out, needsSalvage) != salvage {
+			t.Errorf("without %s: exit %d, %s%s", disk, code, out, errs)
 		}
 	}
 }
