@@ -165,11 +165,7 @@ func (m *Machine) wear(ctx context.Context) []Finding {
 // poolDisks returns the disks of the node, or those that it is to get.
 func (m *Machine) poolDisks() []string {
 	if record, err := pool.Read(m.Config.DataDir); m.Node && err == nil {
-		var paths []string
-		for _, d := range record.Devices {
-			paths = append(paths, d.Path)
-		}
-		return paths
+		return record.Paths()
 	}
 	return m.Config.Store.Paths()
 }

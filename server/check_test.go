@@ -48,3 +48,32 @@ func TestCheck(t *testing.T) {
 		t.Errorf("without its disk: %v", err)
 	}
 }
+
+// A check counts disks and not their names, and does not miss a disk that was given up.
+func TestCheckCountsDisks(t *testing.T) {
+	t.Parallel()
+	l, c, n := solo(t)
+	second := filepath.Join(c.DataDir, "disk1")
+	d, err := n.ChangeDevice(t.Context(), DeviceChange{Action: DeviceAdd, Node: "a", Path: second, Size: 256 << 20,
+		Class: "capacity"}, false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	l.close(n)
+	if err := errors.Join(os.Remove(second), os.Link(c.Store.Devices[0], second+".alias")); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := setup.Check(t.Context(), c, false); err == nil ||
+		!strings.Contains(err.Error(), "1 of 2 devices of the pool are not there: "+second) {
+		t.Errorf("one disk is gone, and the other has two names: %v", err)
+	}
+	if err := setup.ForgetDevice(c, d.UUID, false); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := setup.Check(t.Context(), c, false); err != nil || len(got.Devices) != 1 {
+		t.Errorf("after the disk was given up: %+v, %v", got, err)
+	}
+	if _, err := setup.SalvageStore(t.Context(), c, true, nil); !errors.Is(err, ErrRefused) {
+		t.Errorf("the second name is taken for a copy: %v", err)
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -308,5 +309,35 @@ func TestForgetBySuperblock(t *testing.T) {
 	}
 	if _, err := setup.SalvageStore(ctx, c, true, nil); !errors.Is(err, ErrRefused) || setup.NeedsSalvage(ctx, c) {
 		t.Errorf("a pool whose flash has only another name is salvaged: %v", err)
+	}
+}
+
+// TestRebuildKeepsClasses: each disk keeps its class in the new pool, whatever its name is now.
+func TestRebuildKeepsClasses(t *testing.T) {
+	t.Parallel()
+	l, c, n := solo(t)
+	first, second := c.Store.Devices[0], filepath.Join(c.DataDir, "disk1")
+	if _, err := n.ChangeDevice(t.Context(), DeviceChange{Action: DeviceAdd, Node: "a", Path: second, Size: 256 << 20,
+		Class: "capacity"}, false); err != nil {
+		t.Fatal(err)
+	}
+	l.close(n)
+	alias := first + ".alias"
+	if err := errors.Join(os.Link(first, alias), os.Rename(second, first), os.Link(alias, second)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := setup.RebuildStore(t.Context(), c, nil, false); err != nil {
+		t.Fatal(err)
+	}
+	record, err := pool.Read(c.DataDir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	classes := map[string]string{}
+	for _, d := range record.Devices {
+		classes[d.Path] = d.Class
+	}
+	if want := map[string]string{first: "capacity", second: "flash"}; !maps.Equal(classes, want) {
+		t.Errorf("%v, want %v", classes, want)
 	}
 }

@@ -34,10 +34,7 @@ func (r *Record) Options(c *config.Config) (lsfs.Config, error) {
 	if r.Salvaging {
 		return lsfs.Config{}, ErrSalvaging
 	}
-	var paths []string
-	for _, d := range r.Devices {
-		paths = append(paths, d.Path)
-	}
+	paths := r.Paths()
 	for _, p := range c.Store.Paths() {
 		if !slices.Contains(paths, p) {
 			paths = append(paths, p)

@@ -44,6 +44,14 @@ type Device struct {
 	Stacked bool  `json:"stacked,omitempty"`
 }
 
+// Paths returns where the devices were last seen.
+func (r *Record) Paths() (paths []string) {
+	for _, d := range r.Devices {
+		paths = append(paths, d.Path)
+	}
+	return paths
+}
+
 // known returns what is recorded of each device, without the devices of an old record that has no sizes.
 func (r *Record) known() map[disks.ID]disks.Known {
 	known := map[disks.ID]disks.Known{}

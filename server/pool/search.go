@@ -27,7 +27,8 @@ func Search(pool [16]byte, known []string) (found []string) {
 		}
 	}
 	look := func(path string) {
-		if !slices.Contains(known, path) && !slices.Contains(found, path) && SequenceAt(path, pool) != 0 {
+		same := func(other string) bool { return sameFile(path, other) }
+		if SequenceAt(path, pool) != 0 && !slices.ContainsFunc(known, same) && !slices.ContainsFunc(found, same) {
 			found = append(found, path)
 		}
 	}
@@ -53,8 +54,15 @@ func Search(pool [16]byte, known []string) (found []string) {
 	return found
 }
 
-// Elsewhere is Search without devices that are only a part of a device of the pool.
-func (r *Record) Elsewhere(paths []string) []string {
+// sameFile says whether two paths lead to one file, as a link in /dev/disk and its target do.
+func sameFile(a, b string) bool {
+	x, errA := os.Stat(a)
+	y, errB := os.Stat(b)
+	return errA == nil && errB == nil && os.SameFile(x, y)
+}
+
+// elsewhere is Search without devices that are only a part of a device of the pool.
+func (r *Record) elsewhere(paths []string) []string {
 	known := r.known()
 	return slices.DeleteFunc(Search(r.Pool, paths), func(path string) bool {
 		sb := SuperblockOf(path, r.Pool)
@@ -112,8 +120,51 @@ func ClassOf(path string) disks.Class {
 // Identify records the UUID of each device that stands at its path.
 func (r *Record) Identify() {
 	for i := range r.Devices {
-		if sb := SuperblockOf(r.Devices[i].Path, r.Pool); sb != nil {
-			r.Devices[i].UUID = uuid.UUID(sb.Device).String()
+		r.Devices[i].UUID = r.uuidAt(r.Devices[i].Path)
+	}
+}
+
+// Locate returns a path for each device of the pool that is there, and the last paths of those that are missing and not
+// given up. As at a start, a missing device is searched at the further paths, and where disks may have gone. Locate
+// only reads superblocks, so the node may be running.
+func (r *Record) Locate(further []string) (present, missing []string) {
+	seen := map[string]bool{} // by UUID: a disk may have several names
+	look := func(paths []string) {
+		for _, p := range paths {
+			if id := r.uuidAt(p); id != "" && !seen[id] {
+				seen[id], present = true, append(present, p)
+			}
 		}
 	}
+	known := r.Paths()
+	if look(known); len(present) < len(known) {
+		look(append(slices.Clone(further), r.elsewhere(slices.Concat(further, known))...))
+	}
+	for _, d := range r.Devices {
+		there := seen[d.UUID]
+		if d.UUID == "" { // older versions record it at the first start
+			there = len(present) >= len(known) || r.uuidAt(d.Path) != ""
+		}
+		if !there && !slices.Contains(r.Forget, d.UUID) {
+			missing = append(missing, d.Path)
+		}
+	}
+	return present, missing
+}
+
+// uuidAt returns the UUID of the pool's device at path, or "".
+func (r *Record) uuidAt(path string) string {
+	if sb := SuperblockOf(path, r.Pool); sb != nil {
+		return uuid.UUID(sb.Device).String()
+	}
+	return ""
+}
+
+// IsCapacity says whether the device at path is recorded with class capacity. It goes by the UUID where there is one:
+// the names of disks change when one of them dies.
+func (r *Record) IsCapacity(path string) bool {
+	id := r.uuidAt(path)
+	return slices.ContainsFunc(r.Devices, func(d Device) bool {
+		return d.Class == disks.Capacity.String() && (d.UUID == id || d.UUID == "" && d.Path == path)
+	})
 }

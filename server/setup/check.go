@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"slices"
 	"strings"
 
 	"github.com/twinsan/twinsan/server/cluster"
@@ -40,28 +39,9 @@ func Check(ctx context.Context, c *config.Config, witness bool) (*Checked, error
 	if err != nil {
 		return out, err
 	}
-	out.Devices = nil
-	known, missing := c.Store.Paths(), []string{}
-	for _, d := range record.Devices {
-		if pool.SuperblockOf(d.Path, record.Pool) != nil {
-			out.Devices = append(out.Devices, d.Path)
-		} else {
-			missing = append(missing, d.Path)
-		}
-		known = append(known, d.Path)
-	}
-	if len(missing) == 0 {
-		return out, nil
-	}
-	// As at a start, missing devices are searched where disks may have gone.
-	for _, p := range append(c.Store.Paths(), pool.Search(record.Pool, known)...) {
-		if !slices.Contains(out.Devices, p) && pool.SuperblockOf(p, record.Pool) != nil {
-			out.Devices = append(out.Devices, p)
-		}
-	}
-	if len(out.Devices) < len(record.Devices) {
-		return out, fmt.Errorf("%d of %d devices of the pool are not there: %s", len(record.Devices)-len(out.Devices),
-			len(record.Devices),
+	var missing []string
+	if out.Devices, missing = record.Locate(c.Store.Paths()); len(missing) > 0 {
+		return out, fmt.Errorf("%d of %d devices of the pool are not there: %s", len(missing), len(record.Devices),
 			strings.Join(missing, ", "))
 	}
 	return out, nil

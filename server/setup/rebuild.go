@@ -122,7 +122,6 @@ func RebuildStore(ctx context.Context, c *config.Config, devices []string, wipe 
 		return nil, err
 	}
 	anew := *c
-	anew.Store.Devices, anew.Store.CapacityDevices = devices, capacity
 	anew.Store.Devices = slices.DeleteFunc(slices.Clone(devices), func(d string) bool {
 		return slices.Contains(capacity, d)
 	})
@@ -132,23 +131,17 @@ func RebuildStore(ctx context.Context, c *config.Config, devices []string, wipe 
 	return devices, formatPool(ctx, &anew, true)
 }
 
-// remaining returns the devices of the pool that are there, and the recorded ones of class capacity.
+// remaining returns the devices of the pool that are there, and those of them that have class capacity.
 func remaining(c *config.Config) (devices, capacity []string, err error) {
 	record, err := pool.Read(c.DataDir)
 	if err != nil {
 		return nil, nil, fmt.Errorf("%w: name the devices that the pool is made of: --devices (%w)", cluster.ErrInvalid,
 			err)
 	}
-	known := []string{}
-	for _, d := range record.Devices {
-		known = append(known, d.Path)
-		if d.Class == "capacity" {
-			capacity = append(capacity, d.Path)
-		}
-	}
-	for _, p := range append(known, record.Elsewhere(known)...) {
-		if pool.SequenceAt(p, record.Pool) != 0 {
-			devices = append(devices, p)
+	devices, _ = record.Locate(c.Store.Paths())
+	for _, p := range devices {
+		if record.IsCapacity(p) {
+			capacity = append(capacity, p)
 		}
 	}
 	if len(devices) == 0 {
