@@ -111,7 +111,7 @@ func (n *Node) addDevice(ctx context.Context, c DeviceChange, replaces disks.ID)
 			return nil, fmt.Errorf("%w: %w", ErrInvalid, err)
 		}
 	}
-	if slices.ContainsFunc(n.store.Devices(), func(d disks.Info) bool { return d.Path == c.Path }) {
+	if slices.ContainsFunc(n.store.Devices(), func(d disks.Info) bool { return pool.Same(d.Path, c.Path) }) {
 		return nil, fmt.Errorf("%w: device %s is in the pool of node %s already", ErrRefused, c.Path, n.id.Name)
 	}
 	if err := pool.RefuseData(c.Path, c.Size > 0, c.Wipe); err != nil {
@@ -149,11 +149,11 @@ func deviceError(err error) error {
 	return err
 }
 
-// deviceNamed finds a device of this node by its path, its uuid, or the first characters of its uuid (at least 4).
+// deviceNamed finds a device of this node by any of its paths, its uuid, or the first 4 or more characters of its uuid.
 func (n *Node) deviceNamed(name string) (disks.Info, error) {
 	var found []disks.Info
 	for _, d := range n.store.Devices() {
-		if d.Path == name || d.ID.String() == name {
+		if filepath.IsAbs(name) && pool.Same(d.Path, name) || d.Path == name || d.ID.String() == name {
 			return d, nil
 		}
 		if len(name) >= 4 && strings.HasPrefix(d.ID.String(), strings.ToLower(name)) {

@@ -341,3 +341,35 @@ func TestRebuildKeepsClasses(t *testing.T) {
 		t.Errorf("%v, want %v", classes, want)
 	}
 }
+
+// TestDeviceAliases: a link to a disk, as in /dev/disk/by-id, is that disk.
+func TestDeviceAliases(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	l, c, n := solo(t)
+	disk, alias := c.Store.Devices[0], filepath.Join(t.TempDir(), "by-id")
+	if err := os.Symlink(disk, alias); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := n.ChangeDevice(ctx, DeviceChange{Action: DeviceAdd, Node: "a", Path: alias}, false); err == nil ||
+		!strings.Contains(err.Error(), "is in the pool of node a already") {
+		t.Errorf("added once more: %v", err)
+	}
+	if d, err := n.deviceNamed(alias); err != nil || d.Path != disk {
+		t.Errorf("named by its link: %+v, %v", d, err)
+	}
+	l.close(n)
+	if _, err := setup.RebuildStore(ctx, c, []string{disk, alias}, false); !errors.Is(err, ErrInvalid) {
+		t.Errorf("a new pool with both names: %v", err)
+	}
+	c.Store.Devices = []string{alias}
+	if report, err := setup.CheckStore(ctx, c, nil, false); err != nil || !slices.Equal(report.Devices, c.Store.Devices) {
+		t.Errorf("the node's file has the link: %+v, %v", report, err)
+	}
+	fresh := l.config("b", false)
+	fresh.Store.Devices = []string{disk, alias}
+	if _, err := setup.Init(ctx, fresh, setup.InitOptions{Cluster: "other"}); err == nil ||
+		!strings.Contains(err.Error(), "are the same disk") {
+		t.Errorf("a new node with both names: %v", err)
+	}
+}

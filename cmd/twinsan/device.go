@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -266,14 +267,18 @@ func deviceOf(ctx context.Context, client *api.Client, node, name string) (*v1.D
 	if len(r.Unreachable) > 0 {
 		return nil, fmt.Errorf("node %s does not answer: %s", node, r.Unreachable[0].Error)
 	}
-	at := slices.IndexFunc(r.Devices, func(d *v1.Device) bool {
-		return d.Path == name || len(name) >= 4 && len(name) <= len(d.Uuid) && d.Uuid[:len(name)] == name
+	found := slices.DeleteFunc(r.Devices, func(d *v1.Device) bool {
+		return d.Path != name && (len(name) < 4 || !strings.HasPrefix(d.Uuid, strings.ToLower(name)))
 	})
-	if at < 0 {
+	switch len(found) {
+	case 0:
 		return nil, fmt.Errorf("device %q of node %s: %w\n  see: twinsan device list --node %s", name, node,
 			server.ErrNotFound, node)
+	case 1:
+		return found[0], nil
 	}
-	return r.Devices[at], nil
+	return nil, usage("the UUIDs of %d devices of node %s begin with %q: write more of the one that you mean",
+		len(found), node, name)
 }
 
 // devicePoll is how often the state of a device is asked for.

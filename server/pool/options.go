@@ -36,7 +36,9 @@ func (r *Record) Options(c *config.Config) (lsfs.Config, error) {
 	}
 	paths := r.Paths()
 	for _, p := range c.Store.Paths() {
-		if !slices.Contains(paths, p) {
+		if i := slices.IndexFunc(paths, func(last string) bool { return Same(last, p) }); i >= 0 {
+			paths[i] = p // the administrator's name, which may be the more stable one
+		} else {
 			paths = append(paths, p)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"slices"
 
 	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/format"
@@ -44,6 +45,16 @@ func RefuseData(path string, mayMake, wipe bool) error {
 	}
 	return fmt.Errorf("%w: device %s holds data\n  look what it is: wipefs %s; give it up with: --wipe",
 		cluster.ErrRefused, path, path)
+}
+
+// RefuseTwice refuses a list that names one disk twice.
+func RefuseTwice(paths []string) error {
+	for i, p := range paths {
+		if j := slices.IndexFunc(paths[:i], func(other string) bool { return Same(p, other) }); j >= 0 {
+			return fmt.Errorf("%w: %s and %s are the same disk: name it once", cluster.ErrInvalid, paths[j], p)
+		}
+	}
+	return nil
 }
 
 // HeadPage reads the first page of a device, or less where there is no more.

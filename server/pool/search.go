@@ -27,7 +27,7 @@ func Search(pool [16]byte, known []string) (found []string) {
 		}
 	}
 	look := func(path string) {
-		same := func(other string) bool { return sameFile(path, other) }
+		same := func(other string) bool { return Same(path, other) }
 		if SequenceAt(path, pool) != 0 && !slices.ContainsFunc(known, same) && !slices.ContainsFunc(found, same) {
 			found = append(found, path)
 		}
@@ -54,11 +54,11 @@ func Search(pool [16]byte, known []string) (found []string) {
 	return found
 }
 
-// sameFile says whether two paths lead to one file, as a link in /dev/disk and its target do.
-func sameFile(a, b string) bool {
+// Same says whether two paths name one disk, as a link in /dev/disk and its target do.
+func Same(a, b string) bool {
 	x, errA := os.Stat(a)
 	y, errB := os.Stat(b)
-	return errA == nil && errB == nil && os.SameFile(x, y)
+	return a == b || errA == nil && errB == nil && os.SameFile(x, y)
 }
 
 // elsewhere is Search without devices that are only a part of a device of the pool.

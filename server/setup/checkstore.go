@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 
 	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/lsfs/device"
@@ -96,7 +98,7 @@ func CheckStore(ctx context.Context, c *config.Config, devices []string, repair 
 	if err != nil {
 		return nil, err
 	}
-	out := &StoreReport{Devices: options.Devices}
+	out := &StoreReport{Devices: slices.Sorted(maps.Values(lsfs.UsableDevices(options)))}
 	if repair {
 		if out.Corrected, err = lsfs.RepairCounters(ctx, options); err != nil {
 			return nil, err

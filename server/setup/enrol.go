@@ -126,6 +126,9 @@ func (s *enrolment) check(ctx context.Context) error {
 	if s.witness {
 		return nil
 	}
+	if err := pool.RefuseTwice(append(c.Store.Paths(), c.Store.L2)); err != nil {
+		return err
+	}
 	begun := begunPool(c.DataDir)
 	for _, path := range c.Store.Paths() {
 		if begun != uuid.Nil && pool.SuperblockOf(path, begun) != nil {

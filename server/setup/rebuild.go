@@ -103,6 +103,9 @@ func RebuildStore(ctx context.Context, c *config.Config, devices []string, wipe 
 			return nil, err
 		}
 	}
+	if err := pool.RefuseTwice(devices); err != nil {
+		return nil, err
+	}
 	record, _ := pool.Read(c.DataDir) // none after an interruption
 	for _, d := range devices {
 		mine := record != nil && pool.SequenceAt(d, record.Pool) != 0
