@@ -34,7 +34,7 @@ type Search struct {
 const missingNamed = 4
 
 // Import opens the disks of a pool, wherever they are plugged in. It returns them in the pool's order, with the newest
-// superblock. Other disks, former members included, are closed unchanged. The log names each of them with the reason;
+// superblock. Other disks, former members included, are closed unchanged. An event names each of them with the reason;
 // so does the error when a disk of the pool is missing.
 func (c *Search) Import() (disks []*Disk, sb *format.Superblock, err error) {
 	f := &finder{c: c, pool: c.Pool, paths: map[string]bool{}}
@@ -65,8 +65,10 @@ func (c *Search) Import() (disks []*Disk, sb *format.Superblock, err error) {
 			c.News.Warn("an empty device is missing from the pool", "device", ID(m.Device).String())
 		}
 	}
+	// A path without any pool matters only if a disk is lacking: the node's file keeps the paths of replaced disks.
+	lacking := len(f.absent()) > 0
 	for _, x := range f.all {
-		if !x.used && x.why != "" {
+		if !x.used && x.why != "" && (x.sb != nil || lacking) {
 			c.News.Warn("device is not used", "device", x.path, "why", x.why)
 			c.News.Event("device-refused", fmt.Sprintf("device %s is not used: it %s", x.path, x.why))
 		}

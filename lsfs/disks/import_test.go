@@ -103,3 +103,24 @@ func TestForgottenComesBack(t *testing.T) {
 		_ = d.Close()
 	}
 }
+
+// TestFormerPaths: a whole pool warns of a disk of another pool, but not of paths where replaced disks once were.
+func TestFormerPaths(t *testing.T) {
+	m := machine{}
+	m.add("a", 30)
+	m.add("wiped", 10)
+	m.add("foreign", 30)
+	m.format(t, "a")
+	err := Format(t.Context(), FormatConfig{Pool: [16]byte{9}, Devices: []string{"foreign"}, OpenDevice: m.open})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var told []string
+	c := m.search("a", "wiped", "gone", "foreign")
+	c.News.Event = func(_, text string) { told = append(told, text) }
+	found, _, err := c.Import()
+	if err != nil || len(told) != 1 || !strings.Contains(told[0], "foreign") {
+		t.Fatalf("%q, %v", told, err)
+	}
+	_ = found[0].Close()
+}
