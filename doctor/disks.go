@@ -165,7 +165,7 @@ func (m *Machine) wear(ctx context.Context) []Finding {
 // poolDisks returns the disks of the node, or those that it is to get.
 func (m *Machine) poolDisks() []string {
 	if record, err := pool.Read(m.Config.DataDir); m.Node && err == nil {
-		return record.Paths()
+		return pool.Paths(record.Devices)
 	}
 	return m.Config.Store.Paths()
 }

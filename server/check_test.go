@@ -44,7 +44,8 @@ func TestCheck(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := setup.Check(t.Context(), c, false); err == nil ||
-		!strings.Contains(err.Error(), "1 of 1 devices of the pool are not there") {
+		!strings.Contains(err.Error(), "1 of 1 devices of the pool are not there") ||
+		!strings.Contains(err.Error(), "store rebuild") {
 		t.Errorf("without its disk: %v", err)
 	}
 }
@@ -64,7 +65,8 @@ func TestCheckCountsDisks(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := setup.Check(t.Context(), c, false); err == nil ||
-		!strings.Contains(err.Error(), "1 of 2 devices of the pool are not there: "+second) {
+		!strings.Contains(err.Error(), "1 of 2 devices of the pool are not there: "+second) ||
+		!strings.Contains(err.Error(), "store forget "+d.UUID) {
 		t.Errorf("one disk is gone, and the other has two names: %v", err)
 	}
 	if err := setup.ForgetDevice(c, d.UUID, false); err != nil {

@@ -50,7 +50,11 @@ func (d *doctorPage) text(p *printer) {
 		if f.Subject != "" {
 			text = f.Subject + ": " + text
 		}
-		p.line("%-7s  %-14s  %s", f.Verdict, f.Check, text)
+		verdict, check := f.Verdict, f.Check
+		for line := range strings.SplitSeq(text, "\n") {
+			p.line("%-7s  %-14s  %s", verdict, check, strings.TrimSpace(line))
+			verdict, check = "", ""
+		}
 		if f.Remedy != "" {
 			p.line("%-7s  %-14s  do: %s", "", "", f.Remedy)
 		}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"path/filepath"
 
 	"github.com/spf13/cobra"
 
@@ -103,6 +104,11 @@ served there.`,
 			file, err := config.Load(a.configPath())
 			if err != nil {
 				return err
+			}
+			for i := range devices {
+				if devices[i], err = filepath.Abs(devices[i]); err != nil { // the node runs in another directory
+					return err
+				}
 			}
 			if err := k.guard(a.app, file); err != nil {
 				return err

@@ -3,6 +3,7 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -37,5 +38,25 @@ func TestForgetNamesNextStep(t *testing.T) {
 			strings.Contains(errs, "twinsan store salvage") != salvage || strings.Contains(out, needsSalvage) != salvage {
 			t.Errorf("without %s: exit %d, %s%s", disk, code, out, errs)
 		}
+	}
+}
+
+// The only disk of a node dies. Doctor names the way out, and a rebuild takes the new disk by a relative path.
+func TestOnlyDiskDies(t *testing.T) {
+	dir, c := t.TempDir(), newCLI(t)
+	if _, errs, code := c.run(t.Context(), newNode(dir, []string{"init", "lab"})...); code != exitDone {
+		t.Fatal(errs)
+	}
+	t.Chdir(dir)
+	if err := os.Remove("disk"); err != nil {
+		t.Fatal(err)
+	}
+	out, _, _ := c.run(t.Context(), "doctor", "--config", "twinsan.toml")
+	if !regexp.MustCompile(`\n {25}If .* twinsan store rebuild --devices`).MatchString(out) {
+		t.Errorf("doctor: %s", out)
+	}
+	out, errs, code := c.run(t.Context(), "store", "rebuild", "--devices", "new", "--yes", "--config", "twinsan.toml")
+	if code != exitDone || !strings.Contains(out, "formatted "+filepath.Join(dir, "new")) {
+		t.Errorf("exit %d, %s%s", code, out, errs)
 	}
 }

@@ -2,11 +2,14 @@ package disks
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 
 	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/format"
 )
+
+var errNoPool = errors.New("it is blank, or has other data")
 
 // readSuperblock returns the newest superblock of which the device has two equal copies.
 func readSuperblock(d device.Device) (*format.Superblock, error) {
@@ -21,15 +24,21 @@ func readCopies(d device.Device) (best *format.Superblock, stored []byte, err er
 	var found [len(format.SuperblockOffsets)]*format.Superblock
 	var raw [len(format.SuperblockOffsets)][format.PageSize]byte
 	var firstErr error
+	others := 0 // pages with something else
 	for i, off := range format.SuperblockOffsets {
 		err := d.ReadAt(page, off)
 		if err == nil {
 			found[i], err = format.ParseSuperblock(page)
 			copy(raw[i][:], page)
 		}
-		if err != nil && firstErr == nil {
+		if errors.Is(err, format.ErrNoSuperblock) {
+			others++
+		} else if err != nil && firstErr == nil {
 			firstErr = err
 		}
+	}
+	if others == len(found) {
+		return nil, nil, errNoPool
 	}
 	valid := 0
 	for i, a := range found {

@@ -30,6 +30,10 @@ type Search struct {
 	News  News
 }
 
+// AllGone is the remedy for a pool without any disk.
+const AllGone = "plug them in, or repair what is wrong with them.\n  If they failed for good, make a new pool, which the " +
+	"other node fills: twinsan store rebuild --devices DISK"
+
 // missingNamed is how many missing devices an error names one by one.
 const missingNamed = 4
 
@@ -41,7 +45,7 @@ func (c *Search) Import() (disks []*Disk, sb *format.Superblock, err error) {
 	defer func() { f.close(err != nil) }()
 	disks, missing := f.gather()
 	if f.best == nil {
-		return nil, nil, fmt.Errorf("open pool: none of its devices is here%s", f.reasons())
+		return nil, nil, fmt.Errorf("open pool: none of its devices is here%s\n  %s", f.reasons(), AllGone)
 	}
 	if more := len(missing) - missingNamed; more > 0 {
 		missing = append(missing[:missingNamed], fmt.Sprintf("%d more", more))
@@ -103,7 +107,7 @@ func (c *Search) Remains() (disks []*Disk, sb *format.Superblock, err error) {
 		f.search()
 	}
 	if f.best == nil {
-		return nil, nil, fmt.Errorf("salvage: none of the pool's devices is here%s", f.reasons())
+		return nil, nil, fmt.Errorf("salvage: none of the pool's devices is here%s\n  %s", f.reasons(), AllGone)
 	}
 	if f.best.KeyCheck != keyCheck(c.Key) {
 		return nil, nil, fmt.Errorf("salvage: pool %x was made with the key of another cluster", f.best.Pool)

@@ -50,7 +50,8 @@ func TestImport(t *testing.T) {
 	m["copy"] = m["disk0"].Clone()
 	refused("twice", "same member", paths("disk0", "copy"))
 	m["empty"] = devicetest.New(1, 16<<20)
-	refused("empty", "superblock", paths("disk0", "empty"))
+	refused("empty", "it is blank", paths("disk0", "empty"))
+	refused("only empty", "store rebuild --devices", paths("empty"))
 	m["old"] = old
 	refused("stale", "stale", paths("disk0", "old"))
 	// A salvage takes whatever is there.

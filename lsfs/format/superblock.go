@@ -193,11 +193,14 @@ func (s *Superblock) parsePrevious(page, from []byte) error {
 	return nil
 }
 
+// ErrNoSuperblock says that a page does not even begin like a superblock.
+var ErrNoSuperblock = fmt.Errorf("no twinsan superblock: %w", ErrInvalid)
+
 // ParseSuperblock decodes and checks one copy.
 func ParseSuperblock(page []byte) (*Superblock, error) {
 	le := binary.LittleEndian
 	if len(page) != PageSize || [8]byte(page[:8]) != superMagic {
-		return nil, fmt.Errorf("superblock: no twinsan superblock: %w", ErrInvalid)
+		return nil, ErrNoSuperblock
 	}
 	if got, want := Checksum(page[:PageSize-4]), le.Uint32(page[PageSize-4:]); got != want {
 		return nil, fmt.Errorf("superblock: checksum %08x, want %08x: %w", got, want, ErrInvalid)

@@ -34,7 +34,7 @@ func (r *Record) Options(c *config.Config) (lsfs.Config, error) {
 	if r.Salvaging {
 		return lsfs.Config{}, ErrSalvaging
 	}
-	paths := r.Paths()
+	paths := Paths(r.Devices)
 	for _, p := range c.Store.Paths() {
 		if i := slices.IndexFunc(paths, func(last string) bool { return Same(last, p) }); i >= 0 {
 			paths[i] = p // the administrator's name, which may be the more stable one

@@ -44,9 +44,9 @@ type Device struct {
 	Stacked bool  `json:"stacked,omitempty"`
 }
 
-// Paths returns where the devices were last seen.
-func (r *Record) Paths() (paths []string) {
-	for _, d := range r.Devices {
+// Paths returns where devices were last seen.
+func Paths(devices []Device) (paths []string) {
+	for _, d := range devices {
 		paths = append(paths, d.Path)
 	}
 	return paths
@@ -69,7 +69,8 @@ func Read(dataDir string) (*Record, error) {
 	path := filepath.Join(dataDir, File)
 	text, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrNotExist) {
-		return nil, fmt.Errorf("this node has no pool yet (%s is missing): repeat its twinsan init or join", path)
+		return nil, fmt.Errorf("this node has no pool yet (%s is missing): repeat its twinsan init or join, or "+
+			"twinsan store rebuild --devices DISK", path)
 	}
 	if err != nil {
 		return nil, err

@@ -124,10 +124,10 @@ func (r *Record) Identify() {
 	}
 }
 
-// Locate returns a path for each device of the pool that is there, and the last paths of those that are missing and not
-// given up. As at a start, a missing device is searched at the further paths, and where disks may have gone. Locate
-// only reads superblocks, so the node may be running.
-func (r *Record) Locate(further []string) (present, missing []string) {
+// Locate returns a path for each device of the pool that is there, and the devices that are missing and not given up.
+// As at a start, a missing device is searched at the further paths, and where disks may have gone. Locate only reads
+// superblocks, so the node may be running.
+func (r *Record) Locate(further []string) (present []string, missing []Device) {
 	seen := map[string]bool{} // by UUID: a disk may have several names
 	look := func(paths []string) {
 		for _, p := range paths {
@@ -136,7 +136,7 @@ func (r *Record) Locate(further []string) (present, missing []string) {
 			}
 		}
 	}
-	known := r.Paths()
+	known := Paths(r.Devices)
 	if look(known); len(present) < len(known) {
 		look(append(slices.Clone(further), r.elsewhere(slices.Concat(further, known))...))
 	}
@@ -146,7 +146,7 @@ func (r *Record) Locate(further []string) (present, missing []string) {
 			there = len(present) >= len(known) || r.uuidAt(d.Path) != ""
 		}
 		if !there && !slices.Contains(r.Forget, d.UUID) {
-			missing = append(missing, d.Path)
+			missing = append(missing, d)
 		}
 	}
 	return present, missing

@@ -1,12 +1,14 @@
 package setup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"strings"
 
+	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/server/cluster"
 	"github.com/twinsan/twinsan/server/config"
 	"github.com/twinsan/twinsan/server/pool"
@@ -39,10 +41,14 @@ func Check(ctx context.Context, c *config.Config, witness bool) (*Checked, error
 	if err != nil {
 		return out, err
 	}
-	var missing []string
-	if out.Devices, missing = record.Locate(c.Store.Paths()); len(missing) > 0 {
-		return out, fmt.Errorf("%d of %d devices of the pool are not there: %s", len(missing), len(record.Devices),
-			strings.Join(missing, ", "))
+	var missing []pool.Device
+	if out.Devices, missing = record.Locate(c.Store.Paths()); len(missing) == 0 {
+		return out, nil
 	}
-	return out, nil
+	remedy := "plug them in. If one failed for good: twinsan store forget " + cmp.Or(missing[0].UUID, "DEVICE")
+	if len(out.Devices) == 0 {
+		remedy = disks.AllGone
+	}
+	return out, fmt.Errorf("%d of %d devices of the pool are not there: %s\n  %s", len(missing), len(record.Devices),
+		strings.Join(pool.Paths(missing), ", "), remedy)
 }
