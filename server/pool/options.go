@@ -46,8 +46,7 @@ func (r *Record) Options(c *config.Config) (lsfs.Config, error) {
 	for _, f := range r.Forget {
 		id, err := uuid.Parse(f)
 		if err != nil {
-			return lsfs.Config{}, fmt.Errorf("%s is damaged: restore it from a backup",
-				filepath.Join(c.DataDir, File))
+			return lsfs.Config{}, damaged(c.DataDir)
 		}
 		forget = append(forget, disks.ID(id))
 	}

@@ -77,9 +77,14 @@ func Read(dataDir string) (*Record, error) {
 	}
 	r := &Record{}
 	if err := json.Unmarshal(text, r); err != nil || r.Version != 2 || r.Pool == uuid.Nil {
-		return nil, fmt.Errorf("%s is damaged: restore it from a backup", path)
+		return nil, damaged(dataDir)
 	}
 	return r, nil
+}
+
+func damaged(dataDir string) error {
+	return fmt.Errorf("%s is damaged: restore it from a backup\n  or make a new pool, which the other node fills: "+
+		"twinsan store rebuild --devices DISK,... --wipe", filepath.Join(dataDir, File))
 }
 
 func (r *Record) Write(dataDir string) error {

@@ -2,6 +2,8 @@ package setup
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"time"
 
 	"github.com/twinsan/twinsan/server/cluster"
@@ -58,8 +60,13 @@ func Join(ctx context.Context, c *config.Config, o JoinOptions) error {
 	}
 	s := enrolment{config: c, wipe: o.Wipe, witness: o.Witness}
 	s.enrol = func() error {
-		return cluster.JoinCluster(ctx, c.DataDir, cluster.JoinConfig{Addr: o.Address, Token: o.Token, NodeName: c.Name,
+		err := cluster.JoinCluster(ctx, c.DataDir, cluster.JoinConfig{Addr: o.Address, Token: o.Token, NodeName: c.Name,
 			Role: role, Addresses: c.Addresses()})
+		if errors.Is(err, cluster.ErrExists) {
+			return fmt.Errorf("%w\n  choose another name or address. If that node is lost for good, remove it first, "+
+				"on another node: twinsan node remove NODE --lost", err)
+		}
+		return err
 	}
 	return s.run(ctx)
 }
