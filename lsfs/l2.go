@@ -72,6 +72,9 @@ func (l *l2) open(pool [16]byte, ram *cache.Cache) error {
 		return err
 	}
 	l.dev = d
+	if err = mustBeSpare(d); err != nil {
+		return err
+	}
 	if l.flash, err = cache.OpenFlash(d, pool, l.off); err != nil {
 		return err
 	}
@@ -79,6 +82,22 @@ func (l *l2) open(pool [16]byte, ram *cache.Cache) error {
 		return err
 	}
 	return ram.SpillTo(l.spill, l.flash.Stats().Capacity/cache.BlockSize)
+}
+
+// mustBeSpare refuses a device that is neither a cache nor as empty as a new disk of the pool has to be. A blank first
+// page proves nothing: btrfs, ZFS and members of a RAID have one. And after a boot the path may name another disk.
+func mustBeSpare(d device.Device) error {
+	page := device.AlignedBuffer(format.PageSize)
+	defer device.FreeAligned(page)
+	if err := d.ReadAt(page, 0); err != nil || cache.IsFlash(page) {
+		return err
+	}
+	err := disks.MustBeEmpty(d)
+	if errors.Is(err, disks.ErrInUse) {
+		return fmt.Errorf("%w; name the right device in store.l2, or clear this one with wipefs --all, and its first "+
+			"MiB with dd", err)
+	}
+	return err
 }
 
 // off reports, once, that the second level is off. Any goroutine may call it.

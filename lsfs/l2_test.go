@@ -15,6 +15,7 @@ import (
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
+	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/tests/lab"
 	"github.com/twinsan/twinsan/vol"
 )
@@ -371,5 +372,27 @@ func TestL2File(t *testing.T) {
 	mustClose(t, s)
 	if len(told) != 1 {
 		t.Errorf("told %v", told)
+	}
+}
+
+// TestL2Foreign: a device that another program uses is left alone, although its first page is blank.
+func TestL2Foreign(t *testing.T) {
+	for name, at := range map[string]int64{"_BHRfS_M": 65600, "data of no known program": 512 << 10} {
+		flash := devicetest.New(99, 16<<20)
+		before := device.AlignedBuffer(1 << 20)
+		defer device.FreeAligned(before)
+		copy(before[at:], name)
+		if err := errors.Join(flash.WriteAt(before, 0), flash.Flush()); err != nil {
+			t.Fatal(err)
+		}
+		s := flashed(t, 1, flash).start()
+		failure := s.Stats().L2.Failure
+		mustClose(t, s)
+		flash.Reopen()
+		after := device.AlignedBuffer(len(before))
+		defer device.FreeAligned(after)
+		if err := flash.ReadAt(after, 0); err != nil || !errors.Is(failure, disks.ErrInUse) || !bytes.Equal(after, before) {
+			t.Errorf("%s: %v, %v", name, failure, err)
+		}
 	}
 }

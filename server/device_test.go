@@ -259,9 +259,13 @@ func TestForgetAndRebuild(t *testing.T) {
 	if text, err := os.ReadFile(foreign); err != nil || !strings.HasPrefix(string(text), "data") {
 		t.Fatalf("it was written to: %v", err)
 	}
+	c.Store.L2 = foreign // the names of disks have changed
 	list, err := setup.RebuildStore(ctx, c, nil, false)
 	if err != nil || !slices.Equal(list, c.Store.Devices) {
 		t.Fatalf("%v, %v", list, err)
+	}
+	if text, err := os.ReadFile(foreign); err != nil || !strings.HasPrefix(string(text), "data") {
+		t.Fatalf("the disk at the path of the flash cache was written to: %v", err)
 	}
 	if after, err := pool.Read(c.DataDir); err != nil || after.Pool == before.Pool || len(after.Forget) != 0 {
 		t.Fatalf("%+v, %v", after, err)

@@ -24,7 +24,9 @@ func TestInitCorrected(t *testing.T) {
 		t.Fatal(err)
 	}
 	small, full := filepath.Join(t.TempDir(), "small"), filepath.Join(t.TempDir(), "full")
+	behind := filepath.Join(t.TempDir(), "behind")
 	if err := errors.Join(os.WriteFile(small, make([]byte, 8192), 0o600),
+		os.WriteFile(behind, append(make([]byte, 64<<10), "letters"...), 0o600),
 		os.WriteFile(full, []byte("letters"), 0o600)); err != nil {
 		t.Fatal(err)
 	}
@@ -41,6 +43,7 @@ func TestInitCorrected(t *testing.T) {
 		}, "--iscsi: 192.0.2.1 is no address"},
 		{"a disk that holds something", func(c *config.Config) { c.Store.Devices = []string{full} }, "holds data"},
 		{"a flash cache that holds something", func(c *config.Config) { c.Store.L2 = full }, "holds data"},
+		{"a flash cache with a blank first page", func(c *config.Config) { c.Store.L2 = behind }, "holds data"},
 		{"a disk that is too small", func(c *config.Config) {
 			c.Store.Devices = []string{blankDisk, small}
 		}, "too small"},
@@ -108,6 +111,11 @@ func TestJoinCorrected(t *testing.T) {
 	}
 	l.open(ca)
 	o := setup.JoinOptions{Address: ca.Sync.Address, Token: tokens.Data}
+	twin := *cb
+	twin.Name = "a"
+	if err := setup.Join(ctx, &twin, o); err == nil || !strings.Contains(err.Error(), "node remove NODE --lost") {
+		t.Errorf("the name of another node: %v", err)
+	}
 	small := *cb
 	small.Store.DeviceSize = 1 << 20
 	if err := setup.Join(ctx, &small, o); err == nil ||

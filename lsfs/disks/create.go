@@ -84,8 +84,6 @@ func Format(ctx context.Context, c FormatConfig) error {
 // openAll opens the devices. It refuses a device that is too small and, without force, a device that holds data. After
 // an error it returns the devices that it has opened.
 func (c *FormatConfig) openAll(ctx context.Context) (devices []device.Device, err error) {
-	buf := device.AlignedBuffer(format.SuperblockArea)
-	defer device.FreeAligned(buf)
 	for _, path := range c.Devices {
 		if err := ctx.Err(); err != nil {
 			return devices, err
@@ -101,7 +99,7 @@ func (c *FormatConfig) openAll(ctx context.Context) (devices []device.Device, er
 		if c.Force {
 			continue
 		}
-		if err := mustBeEmpty(d, buf); err != nil {
+		if err := MustBeEmpty(d); err != nil {
 			return devices, fmt.Errorf("format: %w", err)
 		}
 	}
@@ -159,9 +157,11 @@ func keyCheck(k dedup.Key) (c [16]byte) {
 	return c
 }
 
-// mustBeEmpty returns ErrInUse for a device whose first MiB holds anything, or that has the signature of another
+// MustBeEmpty returns ErrInUse for a device whose first MiB holds anything, or that has the signature of another
 // program further behind.
-func mustBeEmpty(d device.Device, buf []byte) error {
+func MustBeEmpty(d device.Device) error {
+	buf := device.AlignedBuffer(int(min(format.SuperblockArea, d.Size())))
+	defer device.FreeAligned(buf)
 	if err := d.ReadAt(buf, 0); err != nil {
 		return err
 	}

@@ -210,16 +210,16 @@ func (m *Membership) openNew(path string, o NewDisk) (_ *Disk, err error) {
 		return nil, fmt.Errorf("%w %s has %d bytes, too small for a segment of %d", ErrDevice, path, d.Size(),
 			m.segs.Bytes)
 	}
-	buf := device.AlignedBuffer(format.SuperblockArea)
-	defer device.FreeAligned(buf)
 	if o.Force {
 		err = device.Wipe(d)
 	} else {
-		err = mustBeEmpty(d, buf)
+		err = MustBeEmpty(d)
 	}
 	if err != nil {
 		return nil, err
 	}
+	buf := device.AlignedBuffer(format.SuperblockArea)
+	defer device.FreeAligned(buf)
 	clear(buf)
 	// A disk that fails its first writes fails here, where it harms nothing.
 	if err := d.WriteAt(buf, 0); err != nil {

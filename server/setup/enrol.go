@@ -1,7 +1,6 @@
 package setup
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -17,7 +16,6 @@ import (
 	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/disks"
-	"github.com/twinsan/twinsan/lsfs/format"
 	"github.com/twinsan/twinsan/server/cluster"
 	"github.com/twinsan/twinsan/server/config"
 	"github.com/twinsan/twinsan/server/pool"
@@ -138,27 +136,19 @@ func (s *enrolment) check(ctx context.Context) error {
 			return err
 		}
 	}
-	if c.Store.L2 != "" {
-		return refuseCache(c.Store.L2, c.Store.L2Size > 0, s.wipe)
+	if c.Store.L2 == "" || isCache(c.Store.L2) {
+		return nil
+	}
+	if err := pool.RefuseData(c.Store.L2, c.Store.L2Size > 0, s.wipe); err != nil {
+		return fmt.Errorf("flash cache: %w", err)
 	}
 	return nil
 }
 
-// refuseCache refuses a device that could not be used for the second level of the cache: its first page is neither
-// blank nor that of a cache, or it does not exist and will not be made.
-func refuseCache(path string, mayMake, wipe bool) error {
+// isCache says whether a device is a second level of the cache, of any node.
+func isCache(path string) bool {
 	head, err := pool.HeadPage(path)
-	if errors.Is(err, fs.ErrNotExist) && mayMake {
-		return nil
-	}
-	if err != nil {
-		return fmt.Errorf("flash cache: %w", err)
-	}
-	if wipe || cache.IsFlash(head) || bytes.Equal(head, make([]byte, len(head))) {
-		return nil
-	}
-	return fmt.Errorf("%w: flash cache %s holds data\n  look what it is: wipefs %s; give it up with: --wipe",
-		cluster.ErrRefused, path, path)
+	return err == nil && cache.IsFlash(head)
 }
 
 // IsNode returns whether this machine is already set up as the node that a configuration describes; only its file may
@@ -227,7 +217,7 @@ func formatPool(ctx context.Context, c *config.Config, wipe bool) error {
 		Classes: classes,
 		Force:   wipe})
 	if err == nil && wipe && c.Store.L2 != "" {
-		err = blank(c.Store.L2, format.PageSize)
+		err = blank(c.Store.L2)
 	}
 	if err == nil {
 		record.Identify() // a disk may die before the first start
@@ -248,16 +238,16 @@ func formatPool(ctx context.Context, c *config.Config, wipe bool) error {
 	return err
 }
 
-// wipeDevice blanks the head of a device if the device belongs to the pool with this id, and returns whether it does.
+// wipeDevice blanks a device if the device belongs to the pool with this id, and returns whether it does.
 func wipeDevice(path string, id [16]byte) (bool, error) {
 	if pool.SuperblockOf(path, id) == nil {
 		return false, nil
 	}
-	return true, blank(path, format.SuperblockArea)
+	return true, blank(path)
 }
 
-// blank writes zeros over the first n bytes of a device that nobody has open.
-func blank(path string, n int) error {
+// blank clears both ends of a device that nobody has open.
+func blank(path string) error {
 	d, err := device.Open(path, device.Options{})
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -265,8 +255,5 @@ func blank(path string, n int) error {
 	if err != nil {
 		return err
 	}
-	zeros := device.AlignedBuffer(n)
-	defer device.FreeAligned(zeros)
-	clear(zeros)
-	return errors.Join(d.WriteAt(zeros, 0), d.Flush(), d.Close())
+	return errors.Join(device.Wipe(d), d.Close())
 }

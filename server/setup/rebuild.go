@@ -125,6 +125,7 @@ func RebuildStore(ctx context.Context, c *config.Config, devices []string, wipe 
 		return nil, err
 	}
 	anew := *c
+	anew.Store.L2 = "" // it is not wiped: since a disk has died, its path may name another one
 	anew.Store.Devices = slices.DeleteFunc(slices.Clone(devices), func(d string) bool {
 		return slices.Contains(capacity, d)
 	})

@@ -10,9 +10,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/twinsan/twinsan/cache"
 	"github.com/twinsan/twinsan/lsfs/device"
-	"github.com/twinsan/twinsan/lsfs/format"
 	"github.com/twinsan/twinsan/server/cluster"
 	"github.com/twinsan/twinsan/server/config"
 	"github.com/twinsan/twinsan/server/load"
@@ -67,10 +65,8 @@ func PlanReset(ctx context.Context, c *config.Config, forget bool) (*Reset, erro
 			"  if it was removed there, or the cluster is gone: --forget-cluster",
 			cluster.ErrRefused, r.Node, r.Cluster, strings.Join(standing.Others, " or "))
 	}
-	if c.Store.L2 != "" {
-		if head, err := pool.HeadPage(c.Store.L2); err == nil && cache.IsFlash(head) {
-			r.Cache = c.Store.L2
-		}
+	if isCache(c.Store.L2) {
+		r.Cache = c.Store.L2
 	}
 	record, err := pool.Read(c.DataDir)
 	if err != nil { // a witness, or a node whose pool was never made, or is wiped already
@@ -113,7 +109,7 @@ func (r *Reset) Erase() error {
 		}
 	}
 	if r.Cache != "" {
-		if err := blank(r.Cache, format.PageSize); err != nil {
+		if err := blank(r.Cache); err != nil {
 			return err
 		}
 	}
