@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"unsafe"
@@ -131,7 +132,8 @@ func openFD(path string, flags int) (int, error) {
 		case errors.Is(err, unix.EINTR):
 			continue
 		case errors.Is(err, unix.EBUSY):
-			return -1, ErrInUse
+			return -1, fmt.Errorf("%w: it or a part of it is mounted, belongs to another device, or is open in a "+
+				"program; see lsblk", ErrInUse)
 		}
 		return fd, err
 	}
@@ -392,6 +394,10 @@ func create(path string, size int64, reserve bool) (err error) {
 	size &^= Align - 1
 	if size < Align {
 		return fmt.Errorf("create device %s: %w: %d bytes", path, ErrNotUsable, size)
+	}
+	if p := filepath.Clean(path); strings.HasPrefix(p, "/dev/") && !strings.HasPrefix(p, "/dev/shm/") {
+		return fmt.Errorf("create device %s: %w: there is no such disk, and a file in /dev would be gone after the "+
+			"next boot; lsblk lists the disks", path, ErrNotUsable)
 	}
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {

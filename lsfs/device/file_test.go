@@ -112,6 +112,10 @@ func TestCreate(t *testing.T) {
 	if err := device.Create(filepath.Join(dir, "none", "device"), 1<<20); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("create without a directory: %v", err)
 	}
+	const typo = "/dev/no-such-disk/file" // without a directory, so that nothing is made in any case
+	if err := device.Create(typo, 1<<20); !errors.Is(err, device.ErrNotUsable) {
+		t.Errorf("create in /dev: %v", err)
+	}
 	// More than the file system has: nothing may stay behind.
 	huge := filepath.Join(dir, "huge")
 	if err := device.Preallocate(huge, 1<<50); err == nil {
