@@ -99,6 +99,23 @@ func TestInitCapacityOnly(t *testing.T) {
 	l.open(c)
 }
 
+// With --wipe the flash cache is cleared too, and the node uses it.
+func TestInitWipesCache(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	c := l.config("a", false)
+	c.Store.L2 = filepath.Join(t.TempDir(), "flash")
+	if err := os.WriteFile(c.Store.L2, bytes.Repeat([]byte("data"), 4<<20), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := setup.Init(t.Context(), c, setup.InitOptions{Cluster: "lab", Wipe: true}); err != nil {
+		t.Fatal(err)
+	}
+	if err := l.open(c).store.Stats().L2.Failure; err != nil {
+		t.Error(err)
+	}
+}
+
 // A join that fails after the cluster has taken the node in is corrected, without a new token.
 func TestJoinCorrected(t *testing.T) {
 	t.Parallel()

@@ -11,19 +11,10 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/twinsan/twinsan/cache"
-	"github.com/twinsan/twinsan/durable"
-	"github.com/twinsan/twinsan/lsfs"
-	"github.com/twinsan/twinsan/lsfs/device"
-	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/server/cluster"
 	"github.com/twinsan/twinsan/server/config"
 	"github.com/twinsan/twinsan/server/pool"
 )
-
-// begunFile in the data directory names the pool that is being formatted. By this name the next attempt recognises what
-// an interrupted one left on devices.
-const begunFile = "pool.begun"
 
 // enrolment makes this machine a node: first it checks everything, then it gets the identity, then it formats the pool.
 // The order is fixed, because the cluster's key goes into the superblocks.
@@ -145,12 +136,6 @@ func (s *enrolment) check(ctx context.Context) error {
 	return nil
 }
 
-// isCache says whether a device is a second level of the cache, of any node.
-func isCache(path string) bool {
-	head, err := pool.HeadPage(path)
-	return err == nil && cache.IsFlash(head)
-}
-
 // IsNode returns whether this machine is already set up as the node that a configuration describes; only its file may
 // be missing. An empty cluster name fits every cluster.
 func IsNode(c *config.Config, name string, witness bool) bool {
@@ -167,93 +152,4 @@ func IsNode(c *config.Config, name string, witness bool) bool {
 		path string) bool {
 		return d.Path == path
 	})
-}
-
-// begunPool returns the pool that an interrupted attempt was formatting, or zero.
-func begunPool(dataDir string) uuid.UUID {
-	text, err := os.ReadFile(filepath.Join(dataDir, begunFile))
-	if err != nil {
-		return uuid.Nil
-	}
-	id, err := uuid.ParseBytes(text)
-	if err != nil {
-		return uuid.Nil
-	}
-	return id
-}
-
-// formatPool makes the pool. If it fails, it leaves the devices as they were: blank, or missing.
-func formatPool(ctx context.Context, c *config.Config, wipe bool) error {
-	key, err := cluster.ReadFingerprintKey(c.DataDir)
-	if err != nil {
-		return err
-	}
-	paths := c.Store.Paths()
-	if old := begunPool(c.DataDir); old != uuid.Nil {
-		for _, p := range paths {
-			if _, err := wipeDevice(p, old); err != nil {
-				return err
-			}
-		}
-	}
-	record := pool.Record{Version: 2, Pool: uuid.New(), Generation: 1}
-	begun := filepath.Join(c.DataDir, begunFile)
-	if err := durable.WriteFile(begun, []byte(record.Pool.String()), 0o600); err != nil {
-		return err
-	}
-	sizes, classes := make([]int64, len(paths)), make([]disks.Class, len(paths))
-	var made []string // files that did not exist
-	for i, p := range paths {
-		sizes[i], classes[i] = int64(c.Store.DeviceSize), pool.ClassOf(p)
-		if slices.Contains(c.Store.CapacityDevices, p) {
-			classes[i] = disks.Capacity
-		}
-		record.Devices = append(record.Devices, pool.Device{Path: p, Class: classes[i].String()})
-		if _, err := os.Stat(p); errors.Is(err, fs.ErrNotExist) {
-			made = append(made, p)
-		}
-	}
-	err = lsfs.Format(ctx, lsfs.FormatConfig{Pool: record.Pool, Key: key, Devices: paths, Sizes: sizes,
-		Classes: classes,
-		Force:   wipe})
-	if err == nil && wipe && c.Store.L2 != "" {
-		err = blank(c.Store.L2)
-	}
-	if err == nil {
-		record.Identify() // a disk may die before the first start
-		err = record.Write(c.DataDir)
-	}
-	if err == nil {
-		return os.Remove(begun)
-	}
-	for _, p := range paths {
-		if slices.Contains(made, p) {
-			if gone := os.Remove(p); gone != nil && !errors.Is(gone, fs.ErrNotExist) {
-				err = errors.Join(err, gone)
-			}
-		} else if _, left := wipeDevice(p, record.Pool); left != nil {
-			err = errors.Join(err, left)
-		}
-	}
-	return err
-}
-
-// wipeDevice blanks a device if the device belongs to the pool with this id, and returns whether it does.
-func wipeDevice(path string, id [16]byte) (bool, error) {
-	if pool.SuperblockOf(path, id) == nil {
-		return false, nil
-	}
-	return true, blank(path)
-}
-
-// blank clears both ends of a device that nobody has open.
-func blank(path string) error {
-	d, err := device.Open(path, device.Options{})
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	return errors.Join(device.Wipe(d), d.Close())
 }
