@@ -31,8 +31,8 @@ type Search struct {
 }
 
 // AllGone is the remedy for a pool without any disk.
-const AllGone = "plug them in, or repair what is wrong with them.\n  If they failed for good, make a new pool, which the " +
-	"other node fills: twinsan store rebuild --devices DISK"
+const AllGone = "plug them in, or repair what is wrong with them.\n  If they failed for good, make a new pool, which " +
+	"the other node fills: twinsan store rebuild --devices DISK"
 
 // missingNamed is how many missing devices an error names one by one.
 const missingNamed = 4
