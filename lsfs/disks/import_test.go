@@ -73,11 +73,14 @@ func TestForget(t *testing.T) {
 	m.format(t, "a", "b")
 	lost := m.start(t, "a", "b").disk("b").ID
 	delete(m, "b")
-	c := m.search("a")
-	c.Forget = []ID{lost}
+	c, told := m.search("a", "b"), ""
+	c.Forget, c.News.Event = []ID{lost}, func(_, text string) { told += text }
 	found, _, err := c.Import()
 	if err != nil || len(found) != 2 || !found[1].Lost() || found[1].ID != lost {
 		t.Fatalf("%d disks: %v", len(found), err)
+	}
+	if !strings.Contains(told, "device b is not used: it cannot be opened") {
+		t.Errorf("the reason is not told: %q", told)
 	}
 	if err := found[1].ReadAt(nil, 0); !errors.Is(err, ErrLost) {
 		t.Errorf("a read from the lost disk: %v", err)
