@@ -52,7 +52,7 @@ func (b *bench) agedTable(ctx context.Context) (_ string, err error) {
 		{label: ours, binary: b.binary, ram: agedLittle},
 	}
 	if b.beforeBinary != "" {
-		pools = append(pools, agedPool{label: ours + ", before", binary: b.beforeBinary, ram: agedLittle})
+		pools = append(pools, agedPool{label: beforeLabel, binary: b.beforeBinary, ram: agedLittle})
 	}
 	for i := range pools {
 		p := &pools[i]

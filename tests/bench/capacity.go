@@ -32,7 +32,7 @@ func (b *bench) capacityTable(ctx context.Context) (_ string, err error) {
 	}
 	pools := []sizedPool{{ours, b.binary, capacitySmall, nil}, {ours, b.binary, capacityLarge, nil}}
 	if b.beforeBinary != "" {
-		pools = append(pools, sizedPool{ours + ", before", b.beforeBinary, capacityLarge, nil})
+		pools = append(pools, sizedPool{beforeLabel, b.beforeBinary, capacityLarge, nil})
 	}
 	for i := range pools {
 		p := &pools[i]

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -29,8 +30,20 @@ type cellResult struct {
 	ratio  float64 // of twinsan's rate to this one's, median over the rounds
 }
 
+var errBefore = errors.New("the build of -before fails")
+
+// measure measures a row on all targets that take it. An older build may have lower limits, so it is left out of a row
+// in which it fails.
 func (b *bench) measure(ctx context.Context, r row) error {
-	takes := func(t target) bool { return t.takes(r) }
+	err := b.measureOn(ctx, r, func(t target) bool { return t.takes(r) })
+	if !errors.Is(err, errBefore) || ctx.Err() != nil {
+		return err
+	}
+	b.say("%s is measured again: %v", r.name(), err)
+	return b.measureOn(ctx, r, func(t target) bool { return t.takes(r) && !t.isBefore() })
+}
+
+func (b *bench) measureOn(ctx context.Context, r row, takes func(target) bool) error {
 	var cells []*cellResult
 	for _, t := range b.targetsThat(takes) {
 		cells = append(cells, &cellResult{Row: r.name(), Depth: r.depth, Session: r.sessions, Target: t.label, row: r})
@@ -44,7 +57,9 @@ func (b *bench) measure(ctx context.Context, r row) error {
 	}
 	err := b.inTurns(ctx, takes, func(round, i int, t target) error {
 		result, command, err := b.once(ctx, r, t, round == 0 && b.profile && t.label == ours)
-		if err != nil {
+		if err != nil && t.isBefore() {
+			return fmt.Errorf("%w: %w", errBefore, err)
+		} else if err != nil {
 			return err
 		}
 		c := cells[i]

@@ -24,7 +24,10 @@ type target struct {
 // ours labels the target to which all others are compared.
 const ours = "twinsan"
 
-const bareLabel = "bare mirror"
+const bareLabel, beforeLabel = "bare mirror", ours + ", before"
+
+// isBefore says whether the target is the build of -before.
+func (t target) isBefore() bool { return strings.HasPrefix(t.label, beforeLabel) }
 
 // nodePIDs lists the processes of a cluster's data nodes, for the load generator.
 func nodePIDs(c *lab.Cluster) string {
@@ -50,7 +53,7 @@ func (b *bench) targets() []target {
 		all = clusterTargets(ours, b.cluster, b.volume)
 	}
 	if b.before != nil { // it gets the same loads, or its pools would have less to clean
-		all = append(all, clusterTargets(ours+", before", b.before, b.beforeVolume)...)
+		all = append(all, clusterTargets(beforeLabel, b.before, b.beforeVolume)...)
 	}
 	if b.bare != nil {
 		all = append(all, target{label: bareLabel, url: b.bare.URL, pids: b.bare.PIDs, only: writes},
