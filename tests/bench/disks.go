@@ -56,23 +56,18 @@ func (b *bench) fullFile(name string, size int64) (path string, err error) {
 	return path, errors.Join(err, f.Close())
 }
 
-// blockDevice makes a loop device over a sparse file, if -device asks for it; otherwise the path is empty. The file has
-// no name any more, and the device goes with the last process that has it open. So nothing is left behind, however the
-// run ends.
+// blockDevice makes a loop device over a full file, if -device asks for it; otherwise the path is empty. The device
+// goes with the last process that has it open.
 func (b *bench) blockDevice(name string, size int64) (path string, err error) {
 	if b.device != loopDevices {
 		return "", nil
 	}
-	file := filepath.Join(b.dir, name+".loop")
-	f, err := os.Create(file)
+	file, err := b.fullFile(name, size)
 	if err != nil {
 		return "", err
 	}
-	if err := errors.Join(f.Truncate(size), f.Close()); err != nil {
-		return "", errors.Join(err, os.Remove(file))
-	}
 	loop, err := devicetest.Attach(file, true)
-	if err := errors.Join(err, os.Remove(file)); err != nil {
+	if err != nil {
 		return "", err
 	}
 	b.loops = append(b.loops, loop)

@@ -38,7 +38,7 @@ func (m *machine) String() string {
 	case fullFiles:
 		devices = "files that were written before"
 	case loopDevices:
-		devices = "loop devices over files"
+		devices = "loop devices over files that were written before"
 	}
 	s := fmt.Sprintf("Machine: %s, %d cores, %.0f GiB, %s, devices are %s on %s (4 KiB write and fdatasync: %d "+
 		"us; %s), %s",
