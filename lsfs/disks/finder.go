@@ -27,12 +27,18 @@ type candidate struct {
 	used bool
 }
 
-// gather finds a device for each member, as assemble does. It searches before it does without a disk, even one that is
-// to be given up: a disk that was plugged in again mostly has another name.
-func (f *finder) gather() (disks []*Disk, missing []string) {
-	for _, path := range f.c.Paths {
+// lookAtPaths returns a finder that has opened the known paths. The caller closes it.
+func (c *Search) lookAtPaths() *finder {
+	f := &finder{c: c, pool: c.Pool, paths: map[string]bool{}}
+	for _, path := range c.Paths {
 		f.look(path, false)
 	}
+	return f
+}
+
+// gather calls assemble, and searches if a member is absent. It also searches for a forgotten disk: if that disk was
+// plugged in again, it probably has another name.
+func (f *finder) gather() (disks []*Disk, missing []string) {
 	disks, missing = f.assemble()
 	if (f.best == nil || len(f.absent()) > 0) && f.c.More != nil {
 		f.search()
@@ -41,7 +47,7 @@ func (f *finder) gather() (disks []*Disk, missing []string) {
 	return disks, missing
 }
 
-// absent lists the members for which assemble has found no device, without empty ones and those that were lost before.
+// absent lists the members that have no device after assemble. Empty members and lost members do not count.
 func (f *finder) absent() (ids []ID) {
 	if f.best == nil {
 		return nil

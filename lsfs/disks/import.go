@@ -38,10 +38,10 @@ const AllGone = "plug them in, or repair what is wrong with them.\n  If they fai
 const missingNamed = 4
 
 // Import opens the disks of a pool, wherever they are plugged in. It returns them in the pool's order, with the newest
-// superblock. Other disks, former members included, are closed unchanged. An event names each of them with the reason;
-// so does the error when a disk of the pool is missing.
+// superblock. Other disks, former members included, are closed unchanged. An event names each unused disk that has a
+// superblock, with the reason. If a disk of the pool is missing, the events or the error name all unused paths.
 func (c *Search) Import() (disks []*Disk, sb *format.Superblock, err error) {
-	f := &finder{c: c, pool: c.Pool, paths: map[string]bool{}}
+	f := c.lookAtPaths()
 	defer func() { f.close(err != nil) }()
 	disks, missing := f.gather()
 	if f.best == nil {
@@ -83,7 +83,7 @@ func (c *Search) Import() (disks []*Disk, sb *format.Superblock, err error) {
 // Attendance returns the paths of the disks that a start would use, and the disks that it needs and would not find
 // usable. It leaves all of them closed.
 func (c *Search) Attendance() (usable map[ID]string, absent []ID) {
-	f := &finder{c: c, pool: c.Pool, paths: map[string]bool{}}
+	f := c.lookAtPaths()
 	defer f.close(true)
 	f.gather()
 	usable = map[ID]string{}
@@ -98,11 +98,8 @@ func (c *Search) Attendance() (usable map[ID]string, absent []ID) {
 // Remains opens the disks of a pool that are present, however old their state is: it is for a salvage, which trusts
 // blocks for their checksums. sb is the newest superblock.
 func (c *Search) Remains() (disks []*Disk, sb *format.Superblock, err error) {
-	f := &finder{c: c, pool: c.Pool, paths: map[string]bool{}}
+	f := c.lookAtPaths()
 	defer func() { f.close(err != nil) }()
-	for _, path := range c.Paths {
-		f.look(path, false)
-	}
 	if c.More != nil {
 		f.search()
 	}

@@ -125,8 +125,8 @@ func (r *Record) Identify() {
 }
 
 // Locate returns a path for each device of the pool that is there, and the devices that are missing and not given up.
-// As at a start, a missing device is searched at the further paths, and where disks may have gone. Locate only reads
-// superblocks, so the node may be running.
+// As at a start, a missing device is searched at the further paths, and where disks may have gone. Locate writes
+// nothing, and the node may be running.
 func (r *Record) Locate(further []string) (present []string, missing []Device) {
 	seen := map[string]bool{} // by UUID: a disk may have several names
 	look := func(paths []string) {

@@ -72,16 +72,14 @@ func PlanReset(ctx context.Context, c *config.Config, forget bool) (*Reset, erro
 	if err != nil { // a witness, or a node whose pool was never made, or is wiped already
 		return r, nil
 	}
-	known := []string{}
 	for _, d := range record.Devices {
-		known = append(known, d.Path)
 		if pool.SuperblockOf(d.Path, record.Pool) == nil {
 			r.Missing = append(r.Missing, d.Path)
 		} else {
 			r.Devices = append(r.Devices, d.Path)
 		}
 	}
-	r.Devices = append(r.Devices, pool.Search(record.Pool, known)...)
+	r.Devices = append(r.Devices, pool.Search(record.Pool, pool.Paths(record.Devices))...)
 	return r, nil
 }
 
