@@ -2,6 +2,7 @@ package replication
 
 import (
 	"context"
+	"math"
 	"math/rand/v2"
 	"sync/atomic"
 	"testing"
@@ -130,6 +131,7 @@ func TestThrottleExpectsMirror(t *testing.T) {
 			th.write.observe(at, c.mirrored, ordinary)
 		}
 		for range 1000 {
+			at += second / 10
 			th.write.observe(at, alone, oneCopy)
 		}
 		th.rest(at)
@@ -321,6 +323,27 @@ func TestThrottleExport(t *testing.T) {
 	}
 	if n.throttle.write.judge(at, 0) != strainTooMuch {
 		t.Errorf("usual are %.1f ms", n.throttle.write.usual/1e6)
+	}
+}
+
+// TestManyVolumesSampled (Y6): the latency follows a change equally fast, however many volumes are measured.
+func TestManyVolumesSampled(t *testing.T) {
+	after := func(volumes int) (f foreground) {
+		at := second
+		for tick := range 12 {
+			took := time.Millisecond
+			if at += second / 10; tick >= 10 {
+				took *= 10
+			}
+			for i := range volumes {
+				f.observe(at+Instant(i), took, ordinary)
+			}
+		}
+		return f
+	}
+	one, many := after(1), after(200)
+	if math.Abs(many.now/one.now-1) > 0.15 || math.Abs(many.usual/one.usual-1) > 0.15 {
+		t.Errorf("many volumes: %+v; one: %+v", many, one)
 	}
 }
 
