@@ -209,9 +209,11 @@ func (v *Volume) sequence(w *work) {
 		if f.link != nil {
 			if w.queueOn(f.link); f.mirror {
 				f.streams(w)
-				v.node.throttle.streamed.Add(int64(len(w.buf)))
 			}
 		}
+	}
+	if v.node.resyncs.lone.Load() > 0 {
+		v.node.throttle.written.Add(int64(len(w.buf)))
 	}
 	v.open++
 	v.missed.note(&w.op)

@@ -28,7 +28,7 @@ type throttle struct {
 	ceiling  atomic.Int64 // bytes a second; 0: no limit
 	bearable atomic.Int64 // latency of commands that hosts bear while a volume has one good copy, in nanoseconds
 	total    atomic.Int64 // bytes of contents sent since the start
-	streamed atomic.Int64 // bytes that hosts have written to replicas being filled, since judged
+	written  atomic.Int64 // bytes that hosts have written since judged, beside the resync of a volume with one copy
 
 	mu          sync.Mutex
 	read, write foreground
@@ -91,7 +91,7 @@ func (t *throttle) judge(at Instant, lone bool) {
 		return
 	}
 	seconds := time.Duration(at - t.judged).Seconds()
-	achieved, streamed := t.sent/seconds, float64(t.streamed.Swap(0))/seconds
+	achieved, written := t.sent/seconds, float64(t.written.Swap(0))/seconds
 	t.judged, t.sent = at, 0
 	t.mean += (achieved - t.mean) / 3
 	var bearable time.Duration
@@ -101,7 +101,7 @@ func (t *throttle) judge(at Instant, lone bool) {
 	floor := float64(ResyncFloor)
 	if bearable >= BearableLatency {
 		// Hosts that fill a link or a disk wait for each other, however slow the resync is. They keep half of it.
-		floor = max(floor, streamed)
+		floor = max(floor, written)
 	}
 	switch max(t.read.judge(at, bearable), t.write.judge(at, bearable)) {
 	case strainNone:

@@ -159,7 +159,7 @@ func TestThrottleBesideStream(t *testing.T) {
 		th.bearable.Store(int64(c.bearable))
 		for range 20 {
 			at += judgeEvery
-			th.streamed.Add(stream * int64(judgeEvery) / int64(second))
+			th.written.Add(stream * int64(judgeEvery) / int64(second))
 			th.write.observe(at, time.Second, copying)
 			th.judge(at, c.lone)
 		}
@@ -167,6 +167,35 @@ func TestThrottleBesideStream(t *testing.T) {
 			t.Errorf("%s: the limit is %.0f MiB/s", name, th.rate/(1<<20))
 		}
 	}
+}
+
+// TestThrottleBesideOtherVolumes (Y6): writes to all volumes count for that, not only those to the one being copied.
+func TestThrottleBesideOtherVolumes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const written = 3 * ResyncFloor
+		b := newBench(t)
+		b.inVirtualTime()
+		_, start, _ := b.onDisks(2)
+		a, _ := b.pairBy(start, chunkBytes)
+		defer b.stopAll()
+		a.SetResyncLatency(BearableLatency)
+		elsewhere := &turn{copies: 1}
+		a.resyncs.add(elsewhere)
+		if err := a.resyncs.enter(t.Context(), elsewhere); err != nil {
+			t.Fatal(err)
+		}
+		a.throttle.mu.Lock()
+		a.throttle.rate = ResyncFloor
+		a.throttle.mu.Unlock()
+		for i := range uint64(written / chunkBytes) {
+			a.write(t, 0, pattern(i, chunkBytes))
+			a.sampled(&a.throttle.read, a.now()-second, copying)
+			time.Sleep(time.Second * chunkBytes / written)
+		}
+		if limit := a.Resyncs().LimitBytes; limit < 2*ResyncFloor {
+			t.Errorf("the limit is %d MiB/s", limit>>20)
+		}
+	})
 }
 
 // The first limit follows the rate of the last second, not that of a gap between two bursts.
