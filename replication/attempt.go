@@ -26,6 +26,7 @@ type resync struct {
 	lost      lostBlocks
 	term      uint64      // of the volume
 	mirrored  vol.Seq     // newest operation before the live stream to the replica
+	queued    Instant     // when it began to wait for its turn
 	schedule  schedule    // zero without a list of what the replica missed
 	rest      *unfinished // the work that is left; nil before it is known
 	tours     tourLength
@@ -49,8 +50,8 @@ const (
 // little progress. So one chunk may be under way for each chunkWait that a write usually takes.
 const chunkWait = 5 * time.Millisecond
 
-// gentleChunks are under way while initiators feel a resync that keeps its schedule (Y6). Hosts under full load then
-// keep half of their rate.
+// gentleChunks are under way in all resyncs together that keep their schedules, while initiators feel them (Y6). Hosts
+// under full load then keep half of their rate.
 const gentleChunks = 1
 
 func newResync(v *Volume, peer NodeID, l *link.Link, epoch vol.Epoch) *resync {
@@ -176,11 +177,12 @@ func (s *resync) stored() error {
 // places returns how many chunks or parcels may be under way.
 func (s *resync) places(now Instant) int32 {
 	t, queue := &s.v.node.throttle, &s.v.node.resyncs
-	switch kept := s.schedule.kept(now, s.done.Load(), s.total.Load()); {
+	done, total := queue.backlog(&s.turn)
+	switch kept := s.schedule.kept(now, done, total); {
 	case !t.working(now):
 		return queue.share(quietChunks)
 	case kept && t.felt(now):
-		return gentleChunks
+		return gentleChunks - s.gate.others()
 	case !kept && s.schedule != (schedule{}): // it is late
 		return queue.share(sentChunks)
 	}
@@ -197,14 +199,17 @@ func (s *resync) begins(from vol.Seq, d difference, away *absence, resumed *unfi
 			s.tours.most = shortTour
 		}
 	}
-	switch now := s.v.node.now(); {
+	switch {
 	case away == nil:
 	case resumed == nil:
-		s.schedule = scheduleAfter(now, now-away.began)
+		s.follow(scheduleAfter(s.queued, s.queued-away.began))
 	default:
-		s.schedule = schedule{from: now, until: resumed.until}
+		s.follow(schedule{from: s.queued, until: resumed.until})
 	}
 }
+
+// follow gives the resync a schedule. From then on it shares gentleChunks with the others that have one.
+func (s *resync) follow(plan schedule) { s.schedule, s.gate.group = plan, &s.v.node.resyncs.scheduled }
 
 // leave keeps the remaining work for the next attempt. Called with mu of the volume.
 func (s *resync) leave() {

@@ -12,6 +12,7 @@ type chunkGate struct {
 	places func(now Instant) int32 // how many may be under way
 	first  chan struct{}           // held by the goroutine that is next: it looks at the clock for all that wait
 	flying atomic.Int32
+	group  *atomic.Int32 // sum of flying over several gates; nil: none. Set it while nothing is under way
 }
 
 func newChunkGate(n *Node, places func(Instant) int32) *chunkGate {
@@ -36,12 +37,22 @@ func (g *chunkGate) enter(ctx context.Context, bytes int) error {
 		return err
 	}
 	g.node.throttle.charge(bytes)
-	g.flying.Add(1)
+	g.count(1)
 	return nil
 }
 
 // leave frees the place that enter has taken.
-func (g *chunkGate) leave() { g.flying.Add(-1) }
+func (g *chunkGate) leave() { g.count(-1) }
+
+func (g *chunkGate) count(chunks int32) {
+	g.flying.Add(chunks)
+	if g.group != nil {
+		g.group.Add(chunks)
+	}
+}
+
+// others returns how many chunks the other gates of the group have under way.
+func (g *chunkGate) others() int32 { return g.group.Load() - g.flying.Load() }
 
 // busy says whether any chunk is under way or waits.
 func (g *chunkGate) busy() bool { return g.flying.Load() > 0 || len(g.first) > 0 }

@@ -2,14 +2,17 @@ package replication
 
 import (
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/twinsan/twinsan/vol"
 )
 
-// forecast says how long the running and the waiting resyncs of a node take together (Y6). resyncQueue.mu guards it.
+// forecast says how long the running and the waiting resyncs of a node take together (Y6). resyncQueue.mu guards it,
+// except for the counters.
 type forecast struct {
 	running    progress      // the sum of the resyncs that run
+	waiting    atomic.Int64  // bytes of the resyncs that wait, as far as they are estimated
 	left       time.Duration // 0: not known
 	estimating bool          // a goroutine looks at the resyncs that wait
 	next       Instant       // when it may do so again
@@ -30,6 +33,7 @@ func (n *Node) forecastResyncs(now Instant) {
 	f := &q.forecast
 	if f.left = 0; len(q.waiting) == 0 {
 		f.running.pause()
+		f.waiting.Store(0)
 		f.next = now + estimateEvery // most queues are over by then
 		return
 	}
@@ -39,14 +43,22 @@ func (n *Node) forecastResyncs(now Instant) {
 		waiting := slices.Clone(q.waiting)
 		n.spawn(func() { q.estimate(waiting, n.now) })
 	}
-	var bytes int64
+	bytes, known := int64(0), true
 	for _, t := range q.waiting {
-		if t.bytes.Load() == 0 {
-			return
-		}
-		bytes += t.bytes.Load()
+		estimated := t.bytes.Load()
+		bytes, known = bytes+estimated, known && estimated > 0
 	}
-	f.left = f.running.leftWith(bytes)
+	f.waiting.Store(bytes)
+	if known {
+		f.left = f.running.leftWith(bytes)
+	}
+}
+
+// backlog returns the work of all resyncs since t was added: the part that is done, and all of it, with that of the
+// resyncs that wait. It takes no lock.
+func (q *resyncQueue) backlog(t *turn) (done, total int64) {
+	f := &q.forecast
+	return f.running.done.Load() - t.doneThen, f.running.total.Load() + f.waiting.Load() - t.doneThen
 }
 
 // estimate finds out how much resyncs have to do.

@@ -57,3 +57,22 @@ func forecastOf(t *testing.T, listed bool) {
 		t.Errorf("%d of %d bytes are done at the end", sum.done.Load(), sum.total.Load())
 	}
 }
+
+// TestBacklog (Y6): a resync that waits counts with its estimate, and no longer when it runs.
+func TestBacklog(t *testing.T) {
+	n := &Node{}
+	q, first, next := &n.resyncs, &turn{}, &turn{}
+	q.forecast.next = 2 * second // no estimates are made
+	q.add(first)
+	q.forecast.running.expect(10)
+	q.forecast.running.advance(4)
+	q.add(next)
+	next.bytes.Store(100)
+	for _, want := range []int64{110, 10} {
+		n.forecastResyncs(second)
+		if done, total := q.backlog(first); done != 4 || total != want {
+			t.Errorf("%d of %d bytes are done, want 4 of %d", done, total, want)
+		}
+		q.dispatch()
+	}
+}

@@ -34,7 +34,7 @@ func (v *Volume) startResyncs() {
 		s := newResync(v, r.Node, l, v.g.Record().Epoch)
 		s.replica, s.started, s.term, s.sum = r.ID, time.Now(), v.term, &v.node.resyncs.forecast.running
 		from := (*v.node.peers.Load())[r.Node].stands(v.id)
-		s.turn.copies = len(v.g.Record().InSync)
+		s.queued, s.turn.copies = v.node.now(), len(v.g.Record().InSync)
 		s.turn.work = missing(v.g.Record(), from, v.next, v.size.Load()/blockSize)
 		s.turn.estimate = func() (int64, error) { return s.estimate(from) }
 		s.ctx, s.cancel = context.WithCancel(v.node.ctx)

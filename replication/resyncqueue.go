@@ -24,6 +24,8 @@ type resyncQueue struct {
 	active atomic.Int32
 	lone   atomic.Int32 // resyncs that run for a volume with only one good copy
 
+	scheduled atomic.Int32 // chunks under way in the resyncs that have a schedule
+
 	mu       sync.Mutex
 	waiting  []*turn
 	forecast forecast
@@ -39,6 +41,7 @@ type turn struct {
 	// For the forecast.
 	estimate func() (bytes int64, err error) // may do I/O
 	bytes    atomic.Int64                    // its newest result, 1 at least; 0: none yet
+	doneThen int64                           // by all resyncs of the node, when it was added
 }
 
 // mayJoin returns true if t may begin while so many resyncs run.
@@ -78,7 +81,7 @@ func (q *resyncQueue) change(t *turn, f func()) {
 
 // add puts t into the queue, for the next dispatch. enter must follow.
 func (q *resyncQueue) add(t *turn) {
-	t.start = make(chan struct{})
+	t.start, t.doneThen = make(chan struct{}), q.forecast.running.done.Load()
 	q.mu.Lock()
 	q.waiting = append(q.waiting, t)
 	q.mu.Unlock()

@@ -1,13 +1,14 @@
 package replication
 
-// schedule says how far a resync has to be at each moment, so that the replica is in sync within twice its absence
-// (Y6). The work is spread evenly between the two instants.
+// schedule says how far the resyncs of a node have to be at each moment, so that a replica is in sync within twice its
+// absence (Y6). The work is spread evenly between the two instants. It is that of all resyncs: one that took the whole
+// time for itself would leave none for the volumes that wait.
 type schedule struct{ from, until Instant }
 
-// scheduleAfter returns the schedule of a resync that begins now. Nothing is due at first: a replica that has just
-// started is slow. A quarter of the absence is left for the start of the node and for the end of the resync.
-func scheduleAfter(now, absence Instant) schedule {
-	return schedule{from: now + absence/4, until: now + absence/4*7}
+// scheduleAfter returns the schedule for a replica that is back after an absence. Nothing is due at first: a replica
+// that has just started is slow. A quarter of the absence is left for the start of the node and the end of the resync.
+func scheduleAfter(back, absence Instant) schedule {
+	return schedule{from: back + absence/4, until: back + absence/4*7}
 }
 
 // kept returns true if enough of the total is done. The zero schedule is never kept.

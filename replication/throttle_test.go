@@ -270,7 +270,8 @@ func TestGateIsGentle(t *testing.T) {
 		n.throttle.write.observe(second, time.Millisecond, ordinary)
 		n.throttle.write.observe(second, 10*time.Millisecond, copying)
 		s := newResync(&Volume{node: n}, 2, nil, 1)
-		s.ctx, s.schedule = t.Context(), schedule{second, second + Instant(gentle)}
+		s.ctx = t.Context()
+		s.follow(schedule{second, second + Instant(gentle)})
 		for chunk := range parallelChunks {
 			if err := s.gate.enter(s.ctx, 0); err != nil {
 				t.Fatal(err)
@@ -313,9 +314,13 @@ func TestPlaces(t *testing.T) {
 			}
 		}
 		s := newResync(&Volume{node: n}, 2, &link.Link{}, 1)
+		s.queued, s.sum = back, &n.resyncs.forecast.running
+		s.sum.expect(1000) // earlier resyncs do not count
+		s.sum.advance(1000)
+		n.resyncs.add(&s.turn)
 		s.begins(0, difference{}, c.away, nil)
-		s.total.Store(100)
-		s.done.Store(c.done)
+		s.expect(100)
+		s.advance(c.done)
 		if got := s.places(c.at); got != c.want {
 			t.Errorf("%s: %d chunks at a time, want %d", c.name, got, c.want)
 		}
