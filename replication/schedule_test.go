@@ -103,3 +103,22 @@ func TestScheduleOfAll(t *testing.T) {
 		}
 	})
 }
+
+// TestParcelsKeepRate (Y6): under a limit, parcels leave one by one and not in bursts, and they use the limit.
+func TestParcelsKeepRate(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const rate = 4 << 20
+		x := absentee{volumes: 1, parcels: 24, away: 5 * time.Second,
+			content: func(seed uint64) []byte { return pattern(seed, chunkBytes) }}
+		took := x.run(t, func(owner *testNode, since time.Duration) {
+			owner.SetResyncRate(rate)
+			if sent := owner.Resyncs().SentBytes; float64(sent) > rate*since.Seconds()+2*chunkBytes {
+				t.Fatalf("%d MiB are sent after %v", sent>>20, since)
+			}
+		})
+		if least := time.Duration(x.parcels) * chunkBytes * time.Second / rate; took > least*3/2 {
+			t.Errorf("in sync after %v; the limit allows %v", took, least)
+		}
+	})
+}
