@@ -12,9 +12,10 @@ import (
 const resyncsAtOnce = 2
 
 // A short resync has little to copy. Its time goes into a dozen commits and round trips, one after the other, which
-// many resyncs can share. So more of them run at once, also beside long ones.
+// many resyncs can share. So more of them run at once, also beside long ones. Where hosts keep the queues long, these
+// round trips take as long as sending 64 MiB of small writes.
 const (
-	shortWork   = 4096
+	shortWork   = 16 << 10
 	shortAtOnce = 16
 )
 
