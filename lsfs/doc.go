@@ -34,7 +34,7 @@
 //	stream.go outlet.go          segments that are written beside the log
 //	pagereader.go parity.go      reading pages of metadata, and repairing them from parity
 //	readcontext.go fetch.go group.go flight.go  from identities to bytes; groups of cold blocks; one read for many
-//	seeks.go spindle.go          reads of capacity disks, which hold up no others
+//	seeks.go spindle.go flashreads.go  scattered reads of capacity disks and of flash, which hold up no others
 //	heat.go                      which blocks return to flash
 //	damage.go failure.go         reports of damage; the error that stops the store
 //

@@ -23,7 +23,7 @@ import (
 type l2 struct {
 	core  l2Store
 	segs  *disks.Segments
-	reads *device.ReadPool
+	reads flashReads
 	cfg   *L2Config
 	key   dedup.Key
 	news  news
@@ -48,7 +48,7 @@ const (
 // start opens the second level, if one is configured, and returns whether there is one. After an error the pool opens
 // without it.
 func (l *l2) start(c l2Store, s *Store) bool {
-	l.core, l.segs, l.reads, l.cfg, l.key, l.news = c, s.segs, s.reads, &s.cfg.L2, s.cfg.Key, s.news
+	l.core, l.segs, l.reads, l.cfg, l.key, l.news = c, s.segs, s.flash, &s.cfg.L2, s.cfg.Key, s.news
 	if l.cfg.Path == "" {
 		return false
 	}
@@ -219,7 +219,7 @@ func (l2 *l2) serve(rc *readContext, blocks []located) []located {
 	if n == 0 {
 		return blocks
 	}
-	_ = l2.reads.ReadBatch(rc.batch)
+	_ = l2.reads.read(rc.batch)
 	left := 0
 	for i := range n {
 		l, r := &blocks[i], &rc.runs[i]

@@ -42,6 +42,7 @@ type fetcher struct {
 	stats   *counters
 	damages *damages
 	reads   *device.ReadPool
+	flash   flashReads
 	seeker  seeker
 	// second serves blocks from a second cache and returns the rest; nil: there is no second cache.
 	second       func(rc *readContext, blocks []located) []located
@@ -56,6 +57,7 @@ type fetcher struct {
 func (f *fetcher) init() {
 	f.smallReaders, f.largeReaders = newReaders(smallReads), newReaders(largeReads)
 	f.copying, f.flights = make(chan struct{}, copyReads), newFlights()
+	f.flash = newFlashReads(f.reads)
 	f.heat.init()
 }
 

@@ -55,9 +55,9 @@ func (k *seeker) rotating(segs *disks.Segments) []*disks.Disk {
 // read performs the batch of a context, whose reads are in the order of their addresses. Only copies are read in spans:
 // a host would wait for their buffers, and for bad sectors in their gaps.
 func (k *seeker) read(rc *readContext) (err error) {
-	batch, flash := rc.batch, rc.from.reads
+	batch, flash := rc.batch, rc.from.flash
 	if !slices.ContainsFunc(batch, seeks) {
-		return flash.ReadBatch(batch)
+		return flash.read(batch)
 	}
 	if len(batch) == 1 {
 		return k.of(batch[0].Device.(*disks.Disk)).pool.ReadBatch(batch)
@@ -70,7 +70,7 @@ func (k *seeker) read(rc *readContext) (err error) {
 		}
 		switch ofDisk, d := rest[:n], rest[0].Device.(*disks.Disk); {
 		case !seeks(rest[0]):
-			reading.Go(func() { _ = flash.ReadBatch(ofDisk) }) // each read has its own error
+			reading.Go(func() { _ = flash.read(ofDisk) }) // each read has its own error
 		case rc.copies:
 			reading.Go(func() { k.of(d).submitInSpans(rc.from.segs, ofDisk, &reading) })
 		default:

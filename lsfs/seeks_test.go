@@ -1,7 +1,6 @@
 package lsfs
 
 import (
-	"bytes"
 	"errors"
 	"sync"
 	"testing"
@@ -12,7 +11,6 @@ import (
 	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
 	"github.com/twinsan/twinsan/lsfs/disks"
-	"github.com/twinsan/twinsan/vol"
 )
 
 // TestScatteredReadsDelayNobody: a resync asks two rotating disks for thousands of blocks that each take a seek. In
@@ -39,19 +37,7 @@ func TestScatteredReadsDelayNobody(t *testing.T) {
 		if err := s.checkpoint(); err != nil {
 			t.Fatal(err)
 		}
-		scattered := func(start, n int) {
-			index, got := make([]uint32, n), make([]dedup.Block, n)
-			for i := range index {
-				index[i] = uint32(i * apart)
-			}
-			err := cold.ReadChosen(t.Context(), vol.BlockNo(start), index, got, make([]byte, n*dedup.BlockSize))
-			for i := range got {
-				if !bytes.Equal(got[i].Data, noise(uint64(start+i*apart))) {
-					t.Errorf("block %d: other content: %v", start+i*apart, err)
-					return
-				}
-			}
-		}
+		scattered := func(start, n int) { readApart(t, cold, start, n, apart) }
 		within := func(what string, most time.Duration, f func()) {
 			began := time.Now()
 			if f(); most < time.Since(began) {
