@@ -34,6 +34,7 @@ var agedLoads = []struct {
 	{"4K random read, 32 x 1", 1, []string{"--rw", "randread", "--iodepth", "32"}},
 	{"4K random read, 1 x 1", 1, []string{"--rw", "randread", "--iodepth", "1"}},
 	{"64K random read, 16 x 1", 1, []string{"--rw", "randread", "--bs", "64k", "--iodepth", "16"}},
+	{"1 MiB read in order, 8 x 1", 1, []string{"--rw", "read", "--bs", "1m", "--iodepth", "8"}},
 }
 
 // agedPool is a cluster whose volume was overwritten at random.
