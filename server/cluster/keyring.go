@@ -33,6 +33,8 @@ type keyring struct {
 	id Identity   // as in its file
 	// made names a seal key that this node is offering to the cluster; zero: none.
 	made seal.ID
+	// forgotten: the node was removed, and its files must not get keys of the cluster again.
+	forgotten bool
 }
 
 func openKeyring(dir string, id *Identity) (*keyring, error) {
@@ -115,6 +117,9 @@ func (k *keyring) authority() (*authority, error) {
 func (k *keyring) hold(next *seal.Key) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	if k.forgotten {
+		return ErrRemoved
+	}
 	if k.sealKey(next.ID()) != nil {
 		return nil
 	}
@@ -172,6 +177,9 @@ func (k *keyring) certify(cert []byte) error {
 // replace writes the certificate and the trusted CAs, if they differ from the files. The CAs are written first: after
 // any interruption the CA of the certificate is among them. The caller holds mu.
 func (k *keyring) replace(cert []byte, cas [][]byte) error {
+	if k.forgotten {
+		return ErrRemoved
+	}
 	old := k.creds.Load()
 	key, ok := old.cert.PrivateKey.(crypto.Signer)
 	if !ok {
@@ -207,6 +215,9 @@ func (k *keyring) replace(cert []byte, cas [][]byte) error {
 func (k *keyring) record(caKey, fingerprint seal.Secret) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	if k.forgotten {
+		return ErrRemoved
+	}
 	if bytes.Equal(k.id.CAKey, caKey) && bytes.Equal(k.id.Fingerprint, fingerprint) {
 		return nil
 	}
@@ -232,6 +243,9 @@ func (k *keyring) record(caKey, fingerprint seal.Secret) error {
 func (k *keyring) settleOn(id seal.ID) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	if k.forgotten {
+		return ErrRemoved
+	}
 	if k.made == id {
 		k.made = seal.ID{} // the cluster has accepted it
 	}
@@ -248,4 +262,13 @@ func (k *keyring) settleOn(id seal.ID) error {
 	}
 	k.seals.Store(&[]seal.Key{*keep})
 	return nil
+}
+
+// forget wipes the keys in the files (forgetKeys), and ends all further changes of them. A change beside it or after it
+// could leave an identity that no seal key opens, and with it a pool that cannot be read.
+func (k *keyring) forget() error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.forgotten = true
+	return forgetKeys(k.dir)
 }

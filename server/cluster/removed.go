@@ -13,11 +13,11 @@ import (
 
 // wasRemoved stops this node and records the reason. After a restart no other node would answer, not even to say that
 // this one was removed, and it would wait for a quorum for ever. The keys of the cluster are wiped, because the machine
-// may be sold or given away.
+// may be sold or given away. Several goroutines may learn of the removal at once.
 func (c *Cluster) wasRemoved() {
 	if err := writeFile(c.cfg.Dir, fileRemoved, nil); err != nil {
 		c.log.Warn("cannot record that this node was removed", "err", err)
-	} else if err := forgetKeys(c.cfg.Dir); err != nil {
+	} else if err := c.keys.forget(); err != nil {
 		c.log.Error("the keys of the cluster are still on this machine: start the node again, or twinsan node reset",
 			"dir", c.cfg.Dir, "err", err)
 	}
@@ -40,7 +40,7 @@ func (c *Cluster) removed() error {
 // forgetKeys wipes the secrets that give access to the cluster: the seal key, which opens the key of the CA and all
 // CHAP secrets, the sealed key of the CA, and this node's certificate with its key. The fingerprint key stays, sealed
 // under a new key that only this machine has: without it the pool could not be read any more. After an interruption the
-// next start calls it again; it may be repeated at any time.
+// next start calls it again; it may be repeated, but not beside any other change of these files.
 func forgetKeys(dir string) error {
 	id, err := ReadIdentity(dir)
 	if err != nil {

@@ -6,9 +6,11 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"sync"
 	"testing"
 
 	"github.com/twinsan/twinsan/dedup"
+	"github.com/twinsan/twinsan/server/cluster/seal"
 )
 
 // A node that learns of its removal keeps nothing by which its disk would be worth stealing, says at each start
@@ -69,4 +71,32 @@ func TestRemovedNodeForgetsKeys(t *testing.T) {
 	_, err := Open(ctx, b.cfg)
 	wantErr(t, err, ErrRemoved)
 	check()
+}
+
+// Several goroutines learn of the removal at once, and others still follow a rotation of the keys. The pool can be read
+// afterwards, and no key of the cluster comes back.
+func TestRemovedBesideOtherChanges(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	l.ready(l.members["a"])
+	l.crash("a")
+	l.members["a"].cfg.Fatal = func(error) {}
+	a := l.restart("a")
+	dir, k := a.cfg.Dir, a.keys
+	key, next := must(ReadFingerprintKey(dir))(t), seal.NewKey()
+	var learners sync.WaitGroup
+	for range 8 {
+		learners.Go(a.wasRemoved)
+	}
+	learners.Wait()
+	present := k.sealKey(seal.ID{})
+	for _, err := range []error{
+		k.hold(&next), k.settleOn(next.ID()), k.certify(k.creds.Load().leaf.Raw),
+		k.record(present.Seal(seal.PurposeCA, nil), present.Seal(seal.PurposeFingerprint, key[:])),
+	} {
+		wantErr(t, err, ErrRemoved)
+	}
+	if got, err := ReadFingerprintKey(dir); err != nil || got != key {
+		t.Errorf("the pool cannot be read: %v", err)
+	}
 }
