@@ -22,7 +22,7 @@ type flashReads struct {
 const (
 	// scatteredMost reads of long batches are under way at a time. Flash is at its full rate long before.
 	scatteredMost = 256
-	// pieceReads of a batch take their turn together. A piece is short enough to go past the ring, which is cheapest.
+	// pieceReads of a batch take their turn together. Such a piece bypasses the ring, which saves processor time.
 	pieceReads = 64
 	// shortBatch is the longest batch that does not wait for a turn. BOUNDED by smallReads and largeReads.
 	shortBatch = 4

@@ -12,8 +12,8 @@ import (
 const resyncsAtOnce = 2
 
 // A short resync has little to copy. Its time goes into a dozen commits and round trips, one after the other, which
-// many resyncs can share. So more of them run at once, also beside long ones. Where hosts keep the queues long, these
-// round trips take as long as sending 64 MiB of small writes.
+// many resyncs can share. So more of them run at once, also beside long ones. shortWork is 64 MiB of small writes:
+// beside long queues of hosts, round trips are still a large part of such a resync.
 const (
 	shortWork   = 16 << 10
 	shortAtOnce = 16

@@ -1,8 +1,8 @@
 package replication
 
 // schedule says how far the resyncs of a node have to be at each moment, so that a replica is in sync within twice its
-// absence (Y6). The work is spread evenly between the two instants. It is that of all resyncs: one that took the whole
-// time for itself would leave none for the volumes that wait.
+// absence (Y6). The work is spread evenly between the two instants. It includes the volumes that wait, or the first
+// resync could use up all of the time.
 type schedule struct{ from, until Instant }
 
 // scheduleAfter returns the schedule for a replica that is back after an absence. Nothing is due at first: a replica

@@ -28,7 +28,7 @@ type throttle struct {
 	ceiling  atomic.Int64 // bytes a second; 0: no limit
 	bearable atomic.Int64 // latency of commands that hosts bear while a volume has one good copy, in nanoseconds
 	total    atomic.Int64 // bytes of contents sent since the start
-	written  atomic.Int64 // bytes that hosts have written since judged, beside the resync of a volume with one copy
+	written  atomic.Int64 // bytes that hosts wrote since judged; counted only while resyncQueue.lone is not 0
 
 	mu          sync.Mutex
 	read, write foreground
