@@ -90,14 +90,14 @@ func (s *resync) copySnapshotChunk(x SnapshotCopy, chunk uint32, live bool) erro
 // writes, so the range of one of its chunks is locked while that is sent (Y4).
 func (s *resync) carry(j *chunkJob, live bool) error {
 	if live {
-		if err := s.gate.enter(s.ctx, 0); err != nil {
+		leave, err := s.gate.enter(s.ctx, 0) // with a deposit, chunks that are equal would be compared one at a time
+		if err != nil {
 			return err
 		}
-		defer s.gate.leave()
+		defer leave()
 	}
 	locked := live && j.snapshot == 0
 	j.room = chunkRooms.Get().(*chunkRoom)
-	s.v.node.throttle.charge(chunkCost)
 	if err := j.survey(j.room.fps[:j.end-j.start]); err != nil {
 		return err
 	}

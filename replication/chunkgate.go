@@ -19,30 +19,33 @@ func newChunkGate(n *Node, places func(Instant) int32) *chunkGate {
 	return &chunkGate{node: n, places: places, first: make(chan struct{}, 1)}
 }
 
-// enter waits until one more may be under way, and charges so many bytes in advance. It asks the throttle last:
-// otherwise all that wait for a place would be sent at once, however low the rate is.
-func (g *chunkGate) enter(ctx context.Context, bytes int) error {
+// enter waits until one more may be under way, and charges its chunkCost. leave frees the place.
+//
+// The caller charges contents when it knows their size. Until leave, the throttle keeps a deposit for so many blocks,
+// and enter asks the throttle last. Without either, all that wait would be sent at once, however low the rate is.
+func (g *chunkGate) enter(ctx context.Context, blocks int) (leave func(), err error) {
 	select {
 	case g.first <- struct{}{}:
 		defer func() { <-g.first }()
 	case <-ctx.Done():
-		return ctx.Err()
+		return nil, ctx.Err()
 	}
 	for g.places(g.node.now()) <= g.flying.Load() {
 		if !pause(ctx, 2*time.Millisecond) {
-			return ctx.Err()
+			return nil, ctx.Err()
 		}
 	}
 	if err := g.node.yield(ctx); err != nil {
-		return err
+		return nil, err
 	}
-	g.node.throttle.charge(bytes)
+	deposit := blocks * blockSize
+	g.node.throttle.charge(chunkCost + deposit)
 	g.count(1)
-	return nil
+	return func() {
+		g.node.throttle.charge(-deposit)
+		g.count(-1)
+	}, nil
 }
-
-// leave frees the place that enter has taken.
-func (g *chunkGate) leave() { g.count(-1) }
 
 func (g *chunkGate) count(chunks int32) {
 	g.flying.Add(chunks)

@@ -54,11 +54,11 @@ func (g *fetchGate) pass(ctx context.Context, count int, get func() (bytes int))
 		get()
 		return
 	}
-	charged := count * blockSize // in advance, or all waiting calls would leave together
-	if g.enter(ctx, charged) != nil {
+	leave, err := g.enter(ctx, count)
+	if err != nil {
 		return
 	}
-	defer g.leave()
-	g.node.throttle.charge(chunkCost + get() - charged)
+	defer leave()
+	g.node.throttle.charge(get())
 	g.ended.Store(int64(g.node.now()))
 }

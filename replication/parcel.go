@@ -21,10 +21,6 @@ type parcel struct {
 	blocks []vol.BlockNo // ascending
 	room   *chunkRoom
 	sc     wire.SyncChunk // has no chunk; only that of a snapshot has a version
-
-	// deposit is what the throttle is charged until the size of the contents is known. Without it a parcel for each
-	// place would leave at once, and hosts would wait for all of them, however low the rate is.
-	deposit int
 }
 
 // SendMissed lets resyncs send replicas the blocks that they missed. It is called once all nodes know such
@@ -132,14 +128,14 @@ func (s *resync) sendOrName(from origin, blocks []vol.BlockNo) (again []uint32, 
 func unread(err error) bool { return errors.As(err, new(*badBlock)) || damaged(err) }
 
 // sendParcel asks which blocks the replica lacks, reads them, and sends them.
-func (s *resync) sendParcel(from origin, blocks []vol.BlockNo) (err error) {
-	p := &parcel{s: s, origin: from, blocks: blocks, deposit: len(blocks) * blockSize,
-		sc: wire.SyncChunk{Version: from.point}}
-	if err := s.gate.enter(s.ctx, chunkCost+p.deposit); err != nil {
+func (s *resync) sendParcel(from origin, blocks []vol.BlockNo) error {
+	leave, err := s.gate.enter(s.ctx, len(blocks))
+	if err != nil {
 		return err
 	}
-	defer s.gate.leave()
-	p.room = chunkRooms.Get().(*chunkRoom)
+	defer leave()
+	p := &parcel{s: s, origin: from, blocks: blocks, room: chunkRooms.Get().(*chunkRoom),
+		sc: wire.SyncChunk{Version: from.point}}
 	p.sc.Fingerprints = p.room.fps[:len(p.blocks)]
 	p.source.Expect(p.blocks)
 	for i := 0; i < len(p.blocks); {
@@ -201,8 +197,6 @@ func (p *parcel) send() error {
 	p.sc.Index, p.sc.Blocks = index[:kept], blocks[:kept]
 	r.pack(p.sc.Blocks)
 	s.sends(r.fill)
-	s.v.node.throttle.charge(-p.deposit)
-	p.deposit = 0
 	_, err := s.callBulk(p.method(wire.MissedApply, wire.SnapMissedApply), p.meta(), r.buf[:r.fill])
 	return err
 }

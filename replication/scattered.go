@@ -97,10 +97,11 @@ func (x *scattered) survey(chunks []uint32) error {
 // lacks asks the replica which blocks of a chunk it has nowhere.
 func (x *scattered) lacks(chunk uint32, all spotted) (lacking spotted, err error) {
 	s := x.s
-	if err := s.gate.enter(s.ctx, chunkCost); err != nil {
+	leave, err := s.gate.enter(s.ctx, 0)
+	if err != nil {
 		return lacking, err
 	}
-	defer s.gate.leave()
+	defer leave()
 	sc := wire.SyncChunk{Chunk: chunk, Fingerprints: make([]dedup.Fingerprint, len(all.blocks))}
 	if x.source.Fingerprints(s.ctx, all.blocks[0], sc.Fingerprints) != nil {
 		return lacking, nil // copying the chunk meets the cause

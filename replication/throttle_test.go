@@ -254,7 +254,7 @@ func TestGateAsksThrottleLast(t *testing.T) {
 			n.throttle.charge(quietChunks * chunkBytes)
 			s.gate.flying.Store(0)
 		})
-		if s.gate.enter(s.ctx, 0) == nil {
+		if _, err := s.gate.enter(s.ctx, 0); err == nil {
 			t.Error("Y6: a chunk goes although the allowance is used up")
 		}
 	})
@@ -273,7 +273,7 @@ func TestGateIsGentle(t *testing.T) {
 		s.ctx = t.Context()
 		s.follow(schedule{second, second + Instant(gentle)})
 		for chunk := range parallelChunks {
-			if err := s.gate.enter(s.ctx, 0); err != nil {
+			if _, err := s.gate.enter(s.ctx, 0); err != nil {
 				t.Fatal(err)
 			}
 			if waited := time.Since(began); (gentle <= waited) != (gentleChunks <= chunk) || 2*gentle < waited {
