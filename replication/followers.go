@@ -15,16 +15,20 @@ import (
 
 // A replica that is being filled may be mirrorWindow operations behind, or about mirrorBytes if they are long. More
 // lets hosts keep more of their rate where the replica's pages are not in RAM, but the resync waits in the same queue.
+// So all resyncs of a node share mirrorWindows such windows: more would crowd their chunks out of that queue.
 // mirrorStall is how long the replica may make no progress before its resync starts over.
 const (
-	mirrorWindow = 256
-	mirrorBytes  = 4 << 20
-	mirrorStall  = 2 * time.Second
+	mirrorWindow  = 256
+	mirrorBytes   = 4 << 20
+	mirrorWindows = 4
+	mirrorStall   = 2 * time.Second
 )
 
-// streams notes an operation that was sent to a replica that is being filled.
-func (f *follower) streams(w *work) {
+// streams notes an operation that was sent to a replica that is being filled, while so many resyncs run. The window
+// changes only here: the operation's commit retires what a wider one allows.
+func (f *follower) streams(w *work, resyncs int32) {
 	f.opBytes += (len(w.buf) - f.opBytes) / 16
+	f.resyncs = resyncs
 	if w.hasRefs() || w.op.Kind == lsfs.OpClone {
 		f.refs = w.op.ID.Seq
 	}
@@ -32,7 +36,8 @@ func (f *follower) streams(w *work) {
 
 // window returns how many operations a replica that is being filled may be behind.
 func (f *follower) window() vol.Seq {
-	return vol.Seq(mirrorBytes / min(max(f.opBytes, mirrorBytes/mirrorWindow), mirrorBytes))
+	ops := mirrorBytes / min(max(f.opBytes, mirrorBytes/mirrorWindow), mirrorBytes)
+	return vol.Seq(max(1, ops*mirrorWindows/max(int(f.resyncs), mirrorWindows)))
 }
 
 // mirrorsStuck ends the resyncs of replicas that delay initiators without making progress. Called with

@@ -53,6 +53,7 @@ type follower struct {
 	filled  bool       // mirror that has everything: operations sent to it must be stored here, too (sole)
 	refs    vol.Seq    // newest operation with references that was sent to a mirror
 	opBytes int        // mirror: moving average of the contents of its operations
+	resyncs int32      // mirror: resyncs that ran on this node when it was sent its newest operation
 	owed    int        // its requests for contents that are still being read here
 	seen    vol.Seq    // value of acked at since, to see the progress of a mirror
 	since   Instant

@@ -71,6 +71,50 @@ func (c *shareCase) run(t *testing.T, dir string) {
 	}
 }
 
+// TestShareOfManyStreams (Y6): the live streams of many volumes leave their resyncs a good part of the replica's disk.
+func TestShareOfManyStreams(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		const volumes, chunks, pool = 12, 16, 2 << 30
+		b := newBench(t)
+		b.inVirtualTime()
+		defer b.stopAll()
+		a, _ := b.onPaced(1, dir, pool)
+		n, _ := b.onPaced(2, dir, pool)
+		for id := range vol.ID(volumes) {
+			b.mirror(a, 1+id, chunks*chunkBytes)
+		}
+		b.stop(2, n)
+		for i := range uint64(volumes * chunks) {
+			a.writeTo(t, vol.ID(1+i/chunks), i%chunks*chunkBytes, pattern(i, chunkBytes))
+		}
+		_, disk := b.onPaced(2, dir, pool)
+		disk.Set(gigabit, 100*time.Microsecond)
+		eventually(t, "the resyncs send", func() bool { return a.Resyncs().SentBytes > 0 })
+		ctx, cancel := context.WithCancel(t.Context())
+		var hosts sync.WaitGroup
+		var written atomic.Int64
+		for id := range vol.ID(volumes) {
+			hosts.Go(func() {
+				for ctx.Err() == nil {
+					a.writeTo(t, 1+id, 0, pattern(uint64(time.Now().UnixNano())+uint64(id), chunkBytes))
+					written.Add(chunkBytes)
+				}
+			})
+		}
+		time.Sleep(time.Second) // the streams fall behind
+		sent, wrote := a.Resyncs().SentBytes, written.Load()
+		time.Sleep(time.Second)
+		sent, wrote = a.Resyncs().SentBytes-sent, written.Load()-wrote
+		cancel()
+		hosts.Wait()
+		if t.Logf("the resyncs sent %d MiB, and hosts wrote %d", sent>>20, wrote>>20); sent < wrote/2 || wrote < sent/2 {
+			t.Error("one of them starves")
+		}
+	})
+}
+
 // orderedPool fails the test if a chunk overtakes a write to it that the stream brings (Y5).
 type orderedPool struct {
 	Pool

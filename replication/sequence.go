@@ -208,7 +208,7 @@ func (v *Volume) sequence(w *work) {
 	for _, f := range v.owner.followers {
 		if f.link != nil {
 			if w.queueOn(f.link); f.mirror {
-				f.streams(w)
+				f.streams(w, v.node.resyncs.active.Load())
 			}
 		}
 	}
