@@ -79,9 +79,7 @@ func (v *Volume) Status() Status {
 		}
 		if sy := v.owner.syncing[r.Node]; sy != nil {
 			rs.Syncing, rs.Done, rs.Total = true, sy.done.Load(), sy.total.Load()
-			if rs.SentBytes, rs.Left = sy.sent.Load(), sy.left(); rs.Total == 0 {
-				rs.Left = v.node.resyncs.left()
-			}
+			rs.SentBytes, rs.Left = sy.sent.Load(), v.node.resyncs.leftOf(&sy.progress)
 		}
 		if !rs.InSync && s.Role == Active {
 			rs.Obstacle = v.obstacle(r.Node)

@@ -31,14 +31,14 @@ func (n *Node) forecastResyncs(now Instant) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	f := &q.forecast
-	if f.left = 0; len(q.waiting) == 0 {
+	if f.left = 0; len(q.waiting) == 0 && q.active.Load() == 0 {
 		f.running.pause()
-		f.waiting.Store(0)
-		f.next = now + estimateEvery // most queues are over by then
-		return
+	} else {
+		f.running.measure(now)
 	}
-	f.running.measure(now)
-	if !f.estimating && f.next <= now {
+	if len(q.waiting) == 0 {
+		f.next = now + estimateEvery // most queues are over by then
+	} else if !f.estimating && f.next <= now {
 		f.estimating = true
 		waiting := slices.Clone(q.waiting)
 		n.spawn(func() { q.estimate(waiting, n.now) })
@@ -74,11 +74,16 @@ func (q *resyncQueue) estimate(turns []*turn, now func() Instant) {
 	q.forecast.estimating, q.forecast.next = false, began+max(estimateEvery, estimateShare*(now()-began))
 }
 
-// left returns how long all resyncs take; 0: that is not known, or none waits.
-func (q *resyncQueue) left() time.Duration {
+// leftOf returns how long a resync takes; 0: not known. One that waits gets the time of all together. That time also
+// bounds the others: a slow one gets faster when the rest have ended. Called with mu of the volume.
+func (q *resyncQueue) leftOf(p *progress) time.Duration {
 	q.mu.Lock()
-	defer q.mu.Unlock()
-	return q.forecast.left
+	all := q.forecast.left
+	q.mu.Unlock()
+	if own := p.left(); p.total.Load() > 0 && (all == 0 || own < all) {
+		return own
+	}
+	return all
 }
 
 // estimate returns the total that the resync would have if it began now, with a replica that stands at from.

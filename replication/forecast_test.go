@@ -58,6 +58,29 @@ func forecastOf(t *testing.T, listed bool) {
 	}
 }
 
+// TestForecastSideBySide (Y6): the longest of several resyncs that run at once will have the whole rate in the end.
+func TestForecastSideBySide(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		x := absentee{volumes: 4, parcels: 24, away: 5 * time.Second, content: func(seed uint64) []byte {
+			if seed >= 24 && seed%3 > 0 {
+				return nil // the first volume misses three times as much as the others
+			}
+			return unique(seed)
+		}}
+		var latest time.Duration
+		took := x.run(t, func(owner *testNode, since time.Duration) {
+			owner.SetResyncRate(2 << 20)
+			if left := owner.Volume(1).Status().Replicas[1].Left; left > 0 {
+				latest = max(latest, since+left)
+			}
+		})
+		if latest < took*3/4 || took*3/2 < latest {
+			t.Errorf("the latest end that was foretold is after %v, the true one after %v", latest, took)
+		}
+	})
+}
+
 // TestBacklog (Y6): a resync that waits counts with its estimate, and no longer when it runs.
 func TestBacklog(t *testing.T) {
 	n := &Node{}

@@ -15,7 +15,8 @@ import (
 type absentee struct {
 	volumes, parcels int // parcels of each volume
 	away             time.Duration
-	content          func(seed uint64) []byte // of a parcel
+	line             int64                    // bytes a second once it is back; 0: no limit
+	content          func(seed uint64) []byte // of a parcel; nil: it is not written
 }
 
 // absenteeTrip is the round trip to an absentee that is back. A parcel takes two.
@@ -37,7 +38,9 @@ func (x absentee) run(t *testing.T, each func(owner *testNode, since time.Durati
 	b.stop(2, c)
 	left := time.Now()
 	for i := range x.volumes * x.parcels {
-		a.writeTo(t, vol.ID(1+i/x.parcels), uint64(i%x.parcels)*chunkBytes, x.content(uint64(i)))
+		if data := x.content(uint64(i)); data != nil {
+			a.writeTo(t, vol.ID(1+i/x.parcels), uint64(i%x.parcels)*chunkBytes, data)
+		}
 	}
 	time.Sleep(x.away - time.Since(left))
 	line.Set(0, absenteeTrip/2)
@@ -56,6 +59,9 @@ func (x absentee) run(t *testing.T, each func(owner *testNode, since time.Durati
 	}
 	return time.Since(back)
 }
+
+// unique returns a parcel that can be neither compressed nor deduplicated.
+func unique(seed uint64) []byte { return pattern(seed, chunkBytes) }
 
 // nearlyEmpty returns a parcel of different blocks that take little room.
 func nearlyEmpty(seed uint64) []byte {
