@@ -58,6 +58,7 @@ func newResync(v *Volume, peer NodeID, l *link.Link, epoch vol.Epoch) *resync {
 	s := &resync{resyncState: resyncState{link: l, epoch: epoch}, v: v, peer: peer, chunkWork: chunkBytes,
 		tours: tourLength{most: longTour}, sending: make(chan struct{}, sentChunks)}
 	s.gate = newChunkGate(v.node, s.places)
+	s.gate.group = &v.node.resyncs.unscheduled
 	return s
 }
 
@@ -178,15 +179,19 @@ func (s *resync) stored() error {
 func (s *resync) places(now Instant) int32 {
 	t, queue := &s.v.node.throttle, &s.v.node.resyncs
 	done, total := queue.backlog(&s.turn)
+	var alone int32 // what it would have without other resyncs
 	switch kept := s.schedule.kept(now, done, total); {
 	case !t.working(now):
-		return queue.share(quietChunks)
+		alone = quietChunks
 	case kept && t.felt(now):
 		return gentleChunks - s.gate.others()
 	case !kept && s.schedule != (schedule{}): // it is late
-		return queue.share(sentChunks)
+		alone = sentChunks
+	default:
+		alone = t.placesBesideHosts()
 	}
-	return queue.share(t.placesBesideHosts())
+	// Where dozens run, even one chunk each is too many, and they take turns.
+	return min(queue.share(alone), resyncsAtOnce*alone-s.gate.others())
 }
 
 // begins records the work of this attempt. away is nil if there is no list of what the replica missed. resumed is the

@@ -11,7 +11,8 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// orderedBlocks is how many missed blocks are put in the order of the log at a time. They take 24 bytes each.
+// orderedBlocks is how many missed blocks are put in the order of the log at a time. They take 24 bytes each, so resyncs
+// share them as they share their chunks.
 const orderedBlocks = 1 << 20
 
 // parcelsOf returns the listed blocks in parcels, in the order in which they are stored: hosts wrote them one after the
@@ -25,7 +26,8 @@ func (s *resync) parcelsOf(source chunkSource, list []chunkBlocks) iter.Seq[[]vo
 		}
 		for len(list) > 0 && s.ctx.Err() == nil {
 			var blocks []vol.BlockNo
-			for ; len(list) > 0 && len(blocks) < min(orderedBlocks, s.tours.most); list = list[1:] {
+			most := min(int(s.v.node.resyncs.share(orderedBlocks)), s.tours.most)
+			for ; len(list) > 0 && len(blocks) < most; list = list[1:] {
 				blocks = list[0].blocks.list(list[0].chunk, blocks)
 			}
 			seen := len(blocks)

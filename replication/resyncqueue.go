@@ -16,8 +16,12 @@ const resyncsAtOnce = 2
 // beside long queues of hosts, round trips are still a large part of such a resync.
 const (
 	shortWork   = 16 << 10
-	shortAtOnce = 16
+	shortAtOnce = 64
 )
+
+// loneWork is shortWork for a volume with one good copy: 1 GiB of small writes. While its resync waits, hosts write
+// faster than usual and leave it more to do. Side by side, the last of such volumes is safe a quarter sooner.
+const loneWork = 256 << 10
 
 // resyncQueue decides which resyncs run: first the one of the volume with the fewest good copies, then
 // the one with the least to do, so that most volumes are safe soonest.
@@ -25,7 +29,7 @@ type resyncQueue struct {
 	active atomic.Int32
 	lone   atomic.Int32 // resyncs that run for a volume with only one good copy
 
-	scheduled atomic.Int32 // chunks under way in the resyncs that have a schedule
+	scheduled, unscheduled atomic.Int32 // chunks under way in the resyncs with a schedule, and in the others
 
 	mu       sync.Mutex
 	waiting  []*turn
@@ -47,7 +51,8 @@ type turn struct {
 
 // mayJoin returns true if t may begin while so many resyncs run.
 func (t *turn) mayJoin(running int32) bool {
-	return running < resyncsAtOnce || running < shortAtOnce && t.work <= shortWork
+	short := t.work <= shortWork || t.copies <= 1 && t.work <= loneWork
+	return running < resyncsAtOnce || running < shortAtOnce && short
 }
 
 // before returns true if t is more urgent than o.
@@ -139,8 +144,8 @@ func (q *resyncQueue) dispatch() {
 	}
 }
 
-// share returns how many of its chunks a resync may have under way. All resyncs together have no more than
-// resyncsAtOnce would, or else one each (BOUNDED).
-func (q *resyncQueue) share(chunks int32) int32 {
-	return max(1, chunks*resyncsAtOnce/max(q.active.Load(), resyncsAtOnce))
+// share returns how much of an allowance a resync gets, such as of the chunks under way. All resyncs together get no
+// more than resyncsAtOnce would, or else one each (BOUNDED).
+func (q *resyncQueue) share(allowance int32) int32 {
+	return max(1, allowance*resyncsAtOnce/max(q.active.Load(), resyncsAtOnce))
 }

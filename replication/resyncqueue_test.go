@@ -43,7 +43,7 @@ func TestResyncOrder(t *testing.T) {
 	turns := []turn{{copies: 2, work: 1}, {copies: 1, work: 900}, {copies: 1, work: 30}, {copies: 2, work: 7},
 		{copies: 1, work: 31}}
 	for _, i := range rand.Perm(len(turns)) {
-		turns[i].work += shortWork
+		turns[i].work += loneWork
 		group.Go(func() {
 			if err := q.enter(t.Context(), &turns[i]); err != nil {
 				t.Error(err)
@@ -86,9 +86,9 @@ func TestResyncOrder(t *testing.T) {
 func TestManyResyncs(t *testing.T) {
 	n := &Node{cfg: Config{Clock: func() Instant { return second }}}
 	q, s := &n.resyncs, newResync(&Volume{node: n}, 2, &link.Link{}, 1)
-	q.add(&turn{work: shortWork + 1})
+	q.add(&turn{copies: 2, work: shortWork + 1})
 	for range 2 * shortAtOnce {
-		q.add(&turn{work: shortWork})
+		q.add(&turn{copies: 2, work: shortWork})
 	}
 	q.dispatch()
 	if got := n.Resyncs(); got.Running != shortAtOnce || got.Waiting != shortAtOnce+1 {
@@ -105,6 +105,19 @@ func TestManyResyncs(t *testing.T) {
 	}
 	if q.leave(); n.Resyncs().Waiting != 0 {
 		t.Error("the long one does not begin")
+	}
+}
+
+// TestMayJoin (Y6): longer resyncs run side by side if their volumes have only one good copy.
+func TestMayJoin(t *testing.T) {
+	for _, c := range []struct {
+		copies int
+		work   uint64
+		want   bool
+	}{{2, shortWork, true}, {2, loneWork, false}, {1, loneWork, true}, {1, loneWork + 1, false}} {
+		if x := (turn{copies: c.copies, work: c.work}); x.mayJoin(resyncsAtOnce) != c.want || x.mayJoin(shortAtOnce) {
+			t.Errorf("%+v does not hold", c)
+		}
 	}
 }
 

@@ -43,7 +43,7 @@ func (x absentee) run(t *testing.T, each func(owner *testNode, since time.Durati
 		}
 	}
 	time.Sleep(x.away - time.Since(left))
-	line.Set(0, absenteeTrip/2)
+	line.Set(x.line, absenteeTrip/2)
 	each(a, 0)
 	back := time.Now()
 	start(2)
@@ -98,10 +98,19 @@ func TestGentleTogether(t *testing.T) {
 func TestScheduleOfAll(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		x := absentee{volumes: 4, parcels: 32, away: 13 * time.Second, content: nearlyEmpty}
+		x := absentee{volumes: 4, parcels: 32, away: 13 * time.Second, line: 256 << 10, content: nearlyEmpty}
 		took := x.run(t, func(owner *testNode, since time.Duration) {
+			q := &owner.resyncs
 			if feel(owner, since); since == 0 {
-				owner.resyncs.active.Add(shortAtOnce - 1) // one at a time
+				q.active.Add(shortAtOnce) // none begins yet
+			}
+			q.mu.Lock()
+			defer q.mu.Unlock()
+			if len(q.waiting) == x.volumes {
+				for _, waiting := range q.waiting {
+					waiting.work += loneWork
+				}
+				q.active.Store(resyncsAtOnce - 1) // one at a time
 			}
 		})
 		if took > 2*x.away {
@@ -115,8 +124,7 @@ func TestParcelsKeepRate(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const rate = 4 << 20
-		x := absentee{volumes: 1, parcels: 24, away: 5 * time.Second,
-			content: func(seed uint64) []byte { return pattern(seed, chunkBytes) }}
+		x := absentee{volumes: 1, parcels: 24, away: 5 * time.Second, content: unique}
 		took := x.run(t, func(owner *testNode, since time.Duration) {
 			owner.SetResyncRate(rate)
 			if sent := owner.Resyncs().SentBytes; float64(sent) > rate*since.Seconds()+2*chunkBytes {

@@ -330,6 +330,23 @@ func TestPlaces(t *testing.T) {
 	}
 }
 
+// TestPlacesOfDozens (Y6): beside hosts, dozens of resyncs take no more places than two would.
+func TestPlacesOfDozens(t *testing.T) {
+	n := &Node{}
+	n.throttle.write.observe(second, time.Millisecond, ordinary)
+	n.resyncs.active.Store(shortAtOnce)
+	flying := 0
+	for range shortAtOnce {
+		if s := newResync(&Volume{node: n}, 2, nil, 1); s.places(second) > 0 {
+			s.gate.count(1)
+			flying++
+		}
+	}
+	if flying != resyncsAtOnce*parallelChunks {
+		t.Errorf("%d chunks are under way", flying)
+	}
+}
+
 // TestPlacesBesideQueues (Y6): the longer writes usually wait, the more chunks wait with them.
 func TestPlacesBesideQueues(t *testing.T) {
 	for usual, want := range map[time.Duration]int32{
