@@ -259,6 +259,20 @@ func wantErr(t testing.TB, err, want error) {
 	}
 }
 
+// A burst of decisions is soon followed by a snapshot, so the next start need not apply them.
+func TestSnapshotAfterBurst(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	a := l.members["a"]
+	l.ready(a)
+	var burst sync.WaitGroup
+	for range snapshotAfter {
+		burst.Go(func() { wantErr(t, a.AddEvent(t.Context(), Info, "burst", "text"), nil) })
+	}
+	burst.Wait()
+	eventually(t, "a snapshot", func() bool { return a.raft.Stats()["last_snapshot_index"] != "0" })
+}
+
 func TestSingleNode(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)

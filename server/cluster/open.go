@@ -166,6 +166,15 @@ func (c *Cluster) loadKeys() error {
 	return nil
 }
 
+// A start reads each entry after the newest snapshot three times and applies it twice, and one absence of a node takes
+// several entries for each volume. So a snapshot is due after snapshotAfter entries, and raft looks for that every one
+// to two snapshotLook. The log keeps trailingEntries, for nodes that are behind.
+const (
+	snapshotAfter   = 1024
+	snapshotLook    = 3 * time.Second
+	trailingEntries = 4096
+)
+
 func (c *Cluster) newRaft(snaps raft.SnapshotStore, rlog *raftLog, abstains bool) (*raft.Raft, error) {
 	self := raftAddress(c.id.Node, c.addr.Control())
 	c.layer = newRaftLayer(func(ctx context.Context, n replication.NodeID, addr string) (*tls.Conn, error) {
@@ -192,8 +201,7 @@ func (c *Cluster) newRaft(snaps raft.SnapshotStore, rlog *raftLog, abstains bool
 	// and an enqueue timeout would no longer prove that the command was not sent. The leader groups waiting commands
 	// into one write without it too.
 	conf.ShutdownOnRemove = false
-	conf.SnapshotThreshold = 4096
-	conf.TrailingLogs = 4096
+	conf.SnapshotThreshold, conf.SnapshotInterval, conf.TrailingLogs = snapshotAfter, snapshotLook, trailingEntries
 	conf.NoLegacyTelemetry = true
 	conf.Logger = rlog
 	r, err := raft.NewRaft(conf, c.fsm, c.store, c.store, snaps, c.trans)
