@@ -291,14 +291,16 @@ func (b *bench) comeBack(ctx context.Context, node string, a *returned) error {
 	}
 }
 
-// note keeps what status says of the resync at a time.
+// note keeps what status says of the resyncs at a time. The longest time left counts: it is compared with the end of
+// the last resync.
 func (a *returned) note(s *lab.Status, at time.Duration) {
+	var left float64
 	for _, v := range s.Volumes {
 		for _, r := range v.Replicas {
-			a.missed = max(a.missed, r.Total)
-			if r.Left > 0 {
-				a.left = append(a.left, estimate{at, time.Duration(r.Left * float64(time.Second))})
-			}
+			a.missed, left = max(a.missed, r.Total), max(left, r.Left)
 		}
+	}
+	if left > 0 {
+		a.left = append(a.left, estimate{at, time.Duration(left * float64(time.Second))})
 	}
 }
