@@ -50,9 +50,13 @@ const (
 // little progress. So one chunk may be under way for each chunkWait that a write usually takes.
 const chunkWait = 5 * time.Millisecond
 
-// gentleChunks are under way in all resyncs together that keep their schedules, while initiators feel them (Y6). Hosts
-// under full load then keep half of their rate.
-const gentleChunks = 1
+// gentleChunks are under way in all resyncs together that keep their schedules, while initiators feel them (Y6). If
+// hosts still lose about half of their rate, no chunk begins in every second gentleRest. That span is out of step with
+// the ticks, at which latencies are sampled.
+const (
+	gentleChunks = 1
+	gentleRest   = Instant(35 * time.Millisecond)
+)
 
 func newResync(v *Volume, peer NodeID, l *link.Link, epoch vol.Epoch) *resync {
 	s := &resync{resyncState: resyncState{link: l, epoch: epoch}, v: v, peer: peer, chunkWork: chunkBytes,
@@ -184,6 +188,9 @@ func (s *resync) places(now Instant) int32 {
 	case !t.working(now):
 		alone = quietChunks
 	case kept && t.felt(now):
+		if now/gentleRest%2 == 1 && t.halved() {
+			return 0
+		}
 		return gentleChunks - s.gate.others()
 	case !kept && s.schedule != (schedule{}): // it is late
 		alone = sentChunks

@@ -71,6 +71,13 @@ func (t *throttle) felt(at Instant) bool {
 	return t.read.felt(at) || t.write.felt(at)
 }
 
+// halved returns true if writes take nearly twice as long as they will after the resync, or longer.
+func (t *throttle) halved() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.write.now > t.write.unfelt()*t.write.mirrorCost()
+}
+
 // yielded returns true if a resync has asked for its turn just now, or an export has read. Called with mu.
 func (t *throttle) yielded(at Instant) bool {
 	return t.filled != 0 && at-t.filled < foreQuiet || t.exported != 0 && at-t.exported < foreQuiet

@@ -330,6 +330,25 @@ func TestPlaces(t *testing.T) {
 	}
 }
 
+// TestPlacesRest (Y6): a gentle resync rests half of the time while writes take twice as long as with two copies.
+func TestPlacesRest(t *testing.T) {
+	const looks = 20
+	for took, want := range map[time.Duration]int32{3 * time.Millisecond: looks, 4 * time.Millisecond: looks / 2} {
+		n := &Node{}
+		n.throttle.write = foreground{usual: float64(time.Millisecond), mirrored: float64(2 * time.Millisecond)}
+		n.throttle.write.observe(second, took, copying)
+		s := newResync(&Volume{node: n}, 2, nil, 1)
+		s.follow(schedule{second, 10 * second})
+		var got int32
+		for i := range Instant(looks) {
+			got += s.places(second + i*gentleRest)
+		}
+		if got != want {
+			t.Errorf("writes take %v: a chunk may begin at %d of %d looks", took, got, looks)
+		}
+	}
+}
+
 // TestPlacesOfDozens (Y6): beside hosts, dozens of resyncs take no more places than two would.
 func TestPlacesOfDozens(t *testing.T) {
 	n := &Node{}
