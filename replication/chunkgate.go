@@ -21,8 +21,8 @@ func newChunkGate(n *Node, places func(Instant) int32) *chunkGate {
 
 // enter waits until one more may be under way, and charges its chunkCost. leave frees the place.
 //
-// The caller charges contents when it knows their size. Until leave, the throttle keeps a deposit for so many blocks,
-// and enter asks the throttle last. Without either, all that wait would be sent at once, however low the rate is.
+// The caller charges contents when it knows their size. Until leave, the throttle keeps a deposit for so many blocks.
+// Without it a parcel for each place would be sent at once, however low the rate is.
 func (g *chunkGate) enter(ctx context.Context, blocks int) (leave func(), err error) {
 	select {
 	case g.first <- struct{}{}:
@@ -30,13 +30,10 @@ func (g *chunkGate) enter(ctx context.Context, blocks int) (leave func(), err er
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	for g.places(g.node.now()) <= g.flying.Load() {
-		if !pause(ctx, 2*time.Millisecond) {
+	for d := g.delay(); d > 0; d = g.delay() {
+		if !pause(ctx, d) {
 			return nil, ctx.Err()
 		}
-	}
-	if err := g.node.yield(ctx); err != nil {
-		return nil, err
 	}
 	deposit := blocks * blockSize
 	g.node.throttle.charge(chunkCost + deposit)
@@ -45,6 +42,16 @@ func (g *chunkGate) enter(ctx context.Context, blocks int) (leave func(), err er
 		g.node.throttle.charge(-deposit)
 		g.count(-1)
 	}, nil
+}
+
+// delay returns how long the next one waits before it asks again; 0: it may go. It needs a place and the throttle's
+// consent at one moment. With one after the other, all that wait would be sent at once.
+func (g *chunkGate) delay() time.Duration {
+	now := g.node.now()
+	if g.places(now) <= g.flying.Load() {
+		return 2 * time.Millisecond
+	}
+	return g.node.throttle.delay(now)
 }
 
 func (g *chunkGate) count(chunks int32) {

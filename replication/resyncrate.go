@@ -1,9 +1,6 @@
 package replication
 
-import (
-	"context"
-	"time"
-)
+import "time"
 
 // SetResyncRate bounds what all resyncs from this node send together, in bytes a second; 0: only the
 // latency of the initiators limits them.
@@ -43,19 +40,6 @@ func (n *Node) adjustResyncs(now Instant) {
 		return
 	}
 	n.throttle.judge(now, fetching || n.resyncs.lone.Load() > 0)
-}
-
-// yield waits until the next chunk may be sent.
-func (n *Node) yield(ctx context.Context) error {
-	for {
-		d := n.throttle.delay(n.now())
-		if d == 0 {
-			return nil
-		}
-		if !pause(ctx, d) {
-			return ctx.Err()
-		}
-	}
 }
 
 // sampled records the latency of a command that was chosen to be measured. f is the throttle's read or write.

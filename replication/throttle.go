@@ -23,7 +23,7 @@ const (
 // bearable. While no initiator works there is no limit but ceiling. A slow resync still makes progress under writes:
 // the replica takes the live stream while it is filled (Y3), so no write makes a compared chunk different again.
 //
-// Call yield without a range locked, or initiators would wait as well.
+// Wait for delay without a range locked, or initiators would wait as well.
 type throttle struct {
 	ceiling  atomic.Int64 // bytes a second; 0: no limit
 	bearable atomic.Int64 // latency of commands that hosts bear while a volume has one good copy, in nanoseconds

@@ -260,6 +260,25 @@ func TestGateAsksThrottleLast(t *testing.T) {
 	})
 }
 
+// A chunk that has waited for the throttle needs a place again: another resync may have taken the last one.
+func TestGateAsksForPlaceAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := &Node{cfg: Config{Clock: func() Instant { return second }}}
+		n.throttle.ceiling.Store(ResyncFloor)
+		n.throttle.filled = second
+		n.throttle.charge(chunkBytes)
+		time.AfterFunc(time.Second, func() {
+			n.resyncs.unscheduled.Store(resyncsAtOnce * quietChunks)
+			n.throttle.charge(-chunkBytes)
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if _, err := newResync(&Volume{node: n}, 2, nil, 1).gate.enter(ctx, 0); err == nil {
+			t.Error("Y6: a chunk goes although all places are taken")
+		}
+	})
+}
+
 // A chunk waits for its place while a resync is gentle, and goes when that time is over.
 func TestGateIsGentle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
