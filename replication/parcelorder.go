@@ -11,8 +11,8 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// orderedBlocks is how many missed blocks are put in the order of the log at a time. They take 24 bytes each, so resyncs
-// share them as they share their chunks.
+// orderedBlocks is how many missed blocks are put in the order of the log at a time. They take 24 bytes each, so
+// resyncs share them as they share their chunks.
 const orderedBlocks = 1 << 20
 
 // parcelsOf returns the listed blocks in parcels, in the order in which they are stored: hosts wrote them one after the

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 )
 
-// resyncsAtOnce bounds the resyncs that one node runs at the same time: more of them would only make
+// resyncsAtOnce bounds the long resyncs that one node runs at the same time: more of them would only make
 // each one longer, and a volume is safe again when its own has ended.
 const resyncsAtOnce = 2
 

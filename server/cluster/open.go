@@ -167,8 +167,8 @@ func (c *Cluster) loadKeys() error {
 }
 
 // A start reads each entry after the newest snapshot three times and applies it twice, and one absence of a node takes
-// several entries for each volume. So a snapshot is due after snapshotAfter entries, and raft looks for that every one
-// to two snapshotLook. The log keeps trailingEntries, for nodes that are behind.
+// several entries for each volume. So a snapshot is due after snapshotAfter entries. Raft checks that at random
+// intervals, from snapshotLook to twice as long. The log keeps trailingEntries for nodes that are behind.
 const (
 	snapshotAfter   = 1024
 	snapshotLook    = 3 * time.Second
