@@ -76,9 +76,10 @@ func (m *missed) note(op *lsfs.Op) {
 }
 
 // follow begins a list for each replica that the record leaves out of the in-sync set, and drops the lists of
-// the others. opens is the number of the EPOCH operation that is about to be sequenced. It calls extend for each list
-// that has no past. Called with mu, at the owner.
-func (m *missed) follow(now Instant, r *Record, self NodeID, opens vol.Seq, extend func(NodeID, *absence)) {
+// the others. opens is the number of the EPOCH operation that is about to be sequenced. A replica that leaves the set
+// now should have all operations up to firm, so its list need not begin earlier. follow calls extend for each list that
+// has no past. Called with mu, at the owner.
+func (m *missed) follow(now Instant, r *Record, self NodeID, firm, opens vol.Seq, extend func(NodeID, *absence)) {
 	for id, a := range m.away {
 		if r.Has(id) || !slices.Contains(r.Replicas, Replica{Node: id, ID: a.replica}) {
 			if m.noted {
@@ -97,7 +98,7 @@ func (m *missed) follow(now Instant, r *Record, self NodeID, opens vol.Seq, exte
 		// Without recent the list vouches for nothing before this operation, which the replica does not have.
 		a := &absence{replica: x.ID, began: now, since: opens, changed: newBlockSet(m.room), rewrite: true}
 		if !m.disturbed.Load() && m.recent.count > 0 && m.recent.last == opens-1 {
-			a.since -= vol.Seq(m.recent.count) + 1
+			a.since = max(m.recent.last-vol.Seq(m.recent.count), firm)
 			m.recent.each(a.since, a.changed.add)
 		} else {
 			a.past = make(chan struct{})

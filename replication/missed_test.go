@@ -47,8 +47,8 @@ func TestMissedBlocks(t *testing.T) {
 	}
 }
 
-// TestMissedAfterFill (Y11): a list begins with operations that the replica has had. Blocks that only they changed are
-// not sent.
+// TestMissedAfterFill (Y11): the list of a new owner begins with operations that the old one has had. Blocks that only
+// they changed are not sent.
 func TestMissedAfterFill(t *testing.T) {
 	t.Parallel()
 	const size = 32 << 20
@@ -58,9 +58,9 @@ func TestMissedAfterFill(t *testing.T) {
 	for off := uint64(0); off < size; off += 1 << 20 {
 		nodes[1].write(t, off, pattern(off, 1<<20))
 	}
-	leave(2)
-	nodes[1].write(t, 5<<20, pattern(1, 4096))
-	if text := next(func() { start(2, false) }); !strings.HasSuffix(text, " 0 MiB to compare, 1 MiB that it missed") {
+	leave(1)
+	nodes[2].write(t, 5<<20, pattern(1, 4096))
+	if text := next(func() { start(1, false) }); !strings.HasSuffix(text, " 0 MiB to compare, 1 MiB that it missed") {
 		t.Error(text)
 	}
 	b.equal()
@@ -170,6 +170,7 @@ type expectingCopy struct {
 func (c expectingCopy) Expect(blocks []vol.BlockNo) { c.blocks.Add(int64(len(blocks))) }
 
 // TestMissedAreExpected: both nodes name the missed blocks to their stores, which then read their pages side by side.
+// They name none that the replica had acknowledged before it left (Y11).
 func TestMissedAreExpected(t *testing.T) {
 	t.Parallel()
 	const missed = 10
@@ -179,13 +180,14 @@ func TestMissedAreExpected(t *testing.T) {
 		return wrappedPool{p, func(c Copy) Copy { return expectingCopy{c, &expected[id]} }}
 	}
 	nodes, start, leave := b.listing(16 << 20)
+	nodes[1].write(t, 0, pattern(0, 1<<20))
 	leave(2)
 	for i := range missed {
 		nodes[1].write(t, uint64(i)<<20, pattern(uint64(1+i), 4096))
 	}
 	start(2, false)
 	b.inSync(1, 2)
-	if owner, replica := expected[1].Load(), expected[2].Load(); owner < missed || replica < missed {
+	if owner, replica := expected[1].Load(), expected[2].Load(); owner != missed || replica != missed {
 		t.Errorf("of %d blocks the owner expected %d, the replica %d", missed, owner, replica)
 	}
 	b.equal()
@@ -321,7 +323,7 @@ func TestBlockSet(t *testing.T) {
 			op := lsfs.Op{Kind: lsfs.OpWrite, ID: vol.OpID{Seq: next}, Start: vol.BlockNo(r.IntN(1 << 13)),
 				Count: uint32(1 + r.IntN(3))}
 			if next == 4900 {
-				m.follow(0, record, 1, next, nil)
+				m.follow(0, record, 1, 0, next, nil)
 			}
 			if r.IntN(100) == 0 {
 				op.Count = 600
@@ -351,7 +353,7 @@ func TestBlockSet(t *testing.T) {
 		}
 		m.recent.count = 0 // as after the start of a process
 		delete(m.away, 2)
-		if m.follow(0, record, 1, next+1, func(NodeID, *absence) {}); m.away[2].since != next+1 {
+		if m.follow(0, record, 1, 0, next+1, func(NodeID, *absence) {}); m.away[2].since != next+1 {
 			t.Errorf("a list without a past begins at %d of %d", m.away[2].since, next+1)
 		}
 	}

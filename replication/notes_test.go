@@ -78,7 +78,7 @@ func TestNotes(t *testing.T) {
 			v.policy.members.Store(&record.InSync)
 			n.volumes.Store(&map[vol.ID]*Volume{1: v})
 			extended := false
-			v.missed.follow(0, record, 1, last+1, func(peer NodeID, a *absence) {
+			v.missed.follow(0, record, 1, 0, last+1, func(peer NodeID, a *absence) {
 				past := n.notes.before(noteKey{1, away}, history, last, &n.missedRoom)
 				if life > 0 && whole && (past.last.Seq != last || past.since > log[0].id.Seq) {
 					t.Fatalf("seed %d: the list knows the operations from %d to %d, and not to %d", seed, past.since,

@@ -228,15 +228,16 @@ func (v *Volume) appendEpoch(then func(error)) {
 	w.then = then
 	w.hold = hold{exclusive: true, work: w} // an empty range
 	v.locks.acquire(&w.hold)
+	if v.g.Role() == Activating {
+		v.owner.loose, v.owner.firm = 0, vol.OpID{} // our log may have been replaced since our last reign
+	}
 	opens := v.next
-	v.missed.follow(v.node.now(), v.g.Record(), v.node.self, opens, func(peer NodeID, a *absence) {
+	v.missed.follow(v.node.now(), v.g.Record(), v.node.self, v.owner.firm.Seq, opens, func(peer NodeID, a *absence) {
 		v.node.spawn(func() { v.extend(peer, a, opens) })
 	})
 	v.sequence(w)
 	v.owner.opened = w.op.ID.Seq
-	if v.g.Role() == Activating {
-		v.owner.loose, v.owner.firm = 0, vol.OpID{} // our log may have been replaced since our last reign
-	} else if v.policy.ram.Load() {
+	if v.g.Role() != Activating && v.policy.ram.Load() {
 		v.owner.loose = v.owner.opened // a new member may not have flushed earlier relaxed operations
 	}
 	v.g.Promise(v.g.Record().Epoch)

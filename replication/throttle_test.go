@@ -307,7 +307,7 @@ func TestPlaces(t *testing.T) {
 	const left, back = 100 * second, 105 * second
 	m := missed{room: new(atomic.Int64)}
 	record := &Record{InSync: []NodeID{1}, Replicas: []Replica{{Node: 1}, {Node: 2}}}
-	m.follow(left, record, 1, 1, func(NodeID, *absence) {})
+	m.follow(left, record, 1, 0, 1, func(NodeID, *absence) {})
 	for _, c := range []struct {
 		name        string
 		away        *absence
