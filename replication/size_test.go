@@ -100,9 +100,18 @@ func (b *bench) outgrow(a, c *testNode) {
 		b.t.Fatal(err)
 	}
 	b.resize(4<<20, 1, 2)
-	eventually(b.t, "both have grown", func() bool {
-		return a.Volume(1).localCopy().Blocks() == 1024 && c.Volume(1).localCopy().Blocks() == 1024
-	})
+	b.grown(4<<20, a, c)
+}
+
+// grown waits until volume 1 has a size on the nodes. Requests may use it a moment after the copy has it.
+func (b *bench) grown(size uint64, nodes ...*testNode) {
+	b.t.Helper()
+	for _, n := range nodes {
+		eventually(b.t, "it has grown", func() bool {
+			v := n.Volume(1)
+			return v.localCopy().Blocks() == size/blockSize && v.size.Load() == size
+		})
+	}
 }
 
 // shrunkPool has copies that must grow after a rollback.
@@ -371,9 +380,7 @@ func TestGrownWhileCopied(t *testing.T) {
 	c = start(2)
 	<-g.reached // the chunk is about to be stored
 	b.resize(2<<20, 1, 2)
-	eventually(t, "both have grown", func() bool {
-		return a.Volume(1).localCopy().Blocks() == 512 && c.Volume(1).localCopy().Blocks() == 512
-	})
+	b.grown(2<<20, a, c)
 	done := make(chan error, 1)
 	data := pattern(2, 4096)
 	a.Volume(1).Submit(&Request{Op: OpWrite, Off: 7 << 18, Len: 4096, Data: data, Done: func(r *Request) {
