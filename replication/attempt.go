@@ -183,22 +183,22 @@ func (s *resync) stored() error {
 func (s *resync) places(now Instant) int32 {
 	t, queue := &s.v.node.throttle, &s.v.node.resyncs
 	done, total := queue.backlog(&s.turn)
-	var alone int32 // what it would have without other resyncs
+	var allowance int32 // places of a single resync
 	switch kept := s.schedule.kept(now, done, total); {
 	case !t.working(now):
-		alone = quietChunks
+		allowance = quietChunks
 	case kept && t.felt(now):
 		if now/gentleRest%2 == 1 && t.halved() {
 			return 0
 		}
 		return gentleChunks - s.gate.others()
 	case !kept && s.schedule != (schedule{}): // it is late
-		alone = sentChunks
+		allowance = sentChunks
 	default:
-		alone = t.placesBesideHosts()
+		allowance = t.placesBesideHosts()
 	}
 	// Where dozens run, even one chunk each is too many, and they take turns.
-	return min(queue.share(alone), resyncsAtOnce*alone-s.gate.others())
+	return min(queue.share(allowance), resyncsAtOnce*allowance-s.gate.others())
 }
 
 // begins records the work of this attempt. away is nil if there is no list of what the replica missed. resumed is the

@@ -44,8 +44,8 @@ func (g *chunkGate) enter(ctx context.Context, blocks int) (leave func(), err er
 	}, nil
 }
 
-// delay returns how long the next one waits before it asks again; 0: it may go. It needs a place and the throttle's
-// consent at one moment. With one after the other, all that wait would be sent at once.
+// delay returns how long the next chunk waits before it asks again; 0: it may go. The place and the throttle are
+// checked together: an earlier answer may be out of date after a wait, and all waiting chunks would leave at once.
 func (g *chunkGate) delay() time.Duration {
 	now := g.node.now()
 	if g.places(now) <= g.flying.Load() {

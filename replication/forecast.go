@@ -74,8 +74,8 @@ func (q *resyncQueue) estimate(turns []*turn, now func() Instant) {
 	q.forecast.estimating, q.forecast.next = false, began+max(estimateEvery, estimateShare*(now()-began))
 }
 
-// leftOf returns how long a resync takes; 0: not known. One that waits gets the time of all together. That time also
-// bounds the others: a slow one gets faster when the rest have ended. Called with mu of the volume.
+// leftOf returns the time left of a resync; 0: not known. For a waiting resync it is the time until all resyncs are
+// done. A running resync ends no later, because it gets faster when others end. Called with mu of the volume.
 func (q *resyncQueue) leftOf(p *progress) time.Duration {
 	q.mu.Lock()
 	all := q.forecast.left

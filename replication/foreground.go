@@ -90,7 +90,7 @@ const (
 func (f *foreground) judge(at Instant, bearable time.Duration) strain {
 	fresh := f.fresh
 	f.fresh = false
-	most := max(f.unfelt()*f.mirrorCost(), float64(bearable))
+	most := max(f.unfeltMirrored(), float64(bearable))
 	switch {
 	case !f.working(at):
 		return strainNone
@@ -104,6 +104,9 @@ func (f *foreground) judge(at Instant, bearable time.Duration) strain {
 
 // unfelt returns the longest latency that is not blamed on a resync.
 func (f *foreground) unfelt() float64 { return max(foreTimes*cmp.Or(f.usual, foreUnknown), foreMin) }
+
+// unfeltMirrored is unfelt with the cost of the second copy, which stays after the resync.
+func (f *foreground) unfeltMirrored() float64 { return f.unfelt() * f.mirrorCost() }
 
 // mirrorCost returns how many times as long as now commands will take when the resync is over. While a replica is away
 // writes are faster, and no limit of the resync brings that speed back: the replica takes the live stream. The load may

@@ -75,7 +75,7 @@ func (t *throttle) felt(at Instant) bool {
 func (t *throttle) halved() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.write.now > t.write.unfelt()*t.write.mirrorCost()
+	return t.write.now > t.write.unfeltMirrored()
 }
 
 // yielded returns true if a resync has asked for its turn just now, or an export has read. Called with mu.
