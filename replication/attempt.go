@@ -61,8 +61,7 @@ const (
 func newResync(v *Volume, peer NodeID, l *link.Link, epoch vol.Epoch) *resync {
 	s := &resync{resyncState: resyncState{link: l, epoch: epoch}, v: v, peer: peer, chunkWork: chunkBytes,
 		tours: tourLength{most: longTour}, sending: make(chan struct{}, sentChunks)}
-	s.gate = newChunkGate(v.node, s.places)
-	s.gate.group = &v.node.resyncs.unscheduled
+	s.lane = newLane(v.node, &v.node.resyncs.unscheduled, s.places)
 	return s
 }
 
@@ -179,26 +178,26 @@ func (s *resync) stored() error {
 	}
 }
 
-// places returns how many chunks or parcels may be under way.
-func (s *resync) places(now Instant) int32 {
-	t, queue := &s.v.node.throttle, &s.v.node.resyncs
-	done, total := queue.backlog(&s.turn)
-	var allowance int32 // places of a single resync
+// places returns how many chunks or parcels may be under way. All resyncs at a gate together have no more than
+// resyncsAtOnce would (BOUNDED).
+func (s *resync) places(now Instant) quota {
+	t := &s.v.node.throttle
+	done, total := s.v.node.resyncs.backlog(&s.turn)
+	var own int32
 	switch kept := s.schedule.kept(now, done, total); {
 	case !t.working(now):
-		allowance = quietChunks
+		own = quietChunks
 	case kept && t.felt(now):
 		if now/gentleRest%2 == 1 && t.halved() {
-			return 0
+			return quota{}
 		}
-		return gentleChunks - s.gate.others()
+		return quota{lane: gentleChunks, gate: gentleChunks}
 	case !kept && s.schedule != (schedule{}): // it is late
-		allowance = sentChunks
+		own = sentChunks
 	default:
-		allowance = t.placesBesideHosts()
+		own = t.placesBesideHosts()
 	}
-	// Where dozens run, even one chunk each is too many, and they take turns.
-	return min(queue.share(allowance), resyncsAtOnce*allowance-s.gate.others())
+	return quota{lane: own, gate: resyncsAtOnce * own}
 }
 
 // begins records the work of this attempt. away is nil if there is no list of what the replica missed. resumed is the
@@ -221,7 +220,7 @@ func (s *resync) begins(from vol.Seq, d difference, away *absence, resumed *unfi
 }
 
 // follow gives the resync a schedule. From then on it shares gentleChunks with the others that have one.
-func (s *resync) follow(plan schedule) { s.schedule, s.gate.group = plan, &s.v.node.resyncs.scheduled }
+func (s *resync) follow(plan schedule) { s.schedule, s.lane.gate = plan, &s.v.node.resyncs.scheduled }
 
 // leave keeps the remaining work for the next attempt. Called with mu of the volume.
 func (s *resync) leave() {

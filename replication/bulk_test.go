@@ -65,7 +65,7 @@ func TestWriteAfterSurvey(t *testing.T) {
 		if s == nil || met[chunk].Swap(true) {
 			return
 		}
-		for n := s.gate.flying.Load(); n > most.Load(); {
+		for n := s.lane.flying.Load(); n > most.Load(); {
 			most.Store(n)
 		}
 		at := chunk<<20 + chunk%7*blockSize

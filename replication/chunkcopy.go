@@ -90,7 +90,7 @@ func (s *resync) copySnapshotChunk(x SnapshotCopy, chunk uint32, live bool) erro
 // writes, so the range of one of its chunks is locked while that is sent (Y4).
 func (s *resync) carry(j *chunkJob, live bool) error {
 	if live {
-		leave, err := s.gate.enter(s.ctx, 0) // with a deposit, chunks that are equal would be compared one at a time
+		leave, err := s.lane.enter(s.ctx, 0) // with a deposit, chunks that are equal would be compared one at a time
 		if err != nil {
 			return err
 		}

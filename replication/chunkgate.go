@@ -2,67 +2,134 @@ package replication
 
 import (
 	"context"
+	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 )
 
-// chunkGate admits the chunks or parcels of a resync or a repair, in the order of their arrival (Y6).
+// chunkGate admits the chunks and parcels of resyncs, or of repairs, that share their places (Y6). Each of them has a
+// lane. A free place goes to the lane with the fewest chunks under way, and among these to the one that came first.
+//
+// mu comes before the lock of the throttle.
 type chunkGate struct {
-	node   *Node
-	places func(now Instant) int32 // how many may be under way
-	first  chan struct{}           // held by the goroutine that is next: it looks at the clock for all that wait
-	flying atomic.Int32
-	group  *atomic.Int32 // sum of flying over several gates; nil: none. Set it while nothing is under way
+	mu      sync.Mutex
+	flying  int32       // chunks under way in all lanes
+	waiting []*ticket   // the first of each lane, in the order of arrival
+	timer   *time.Timer // calls admitLocked; nil while nothing waits
 }
 
-func newChunkGate(n *Node, places func(Instant) int32) *chunkGate {
-	return &chunkGate{node: n, places: places, first: make(chan struct{}, 1)}
+// lane is the way of one resync through a gate. Its chunks pass in the order of their arrival.
+type lane struct {
+	node   *Node
+	gate   *chunkGate // change it only while the lane is not busy
+	places func(now Instant) quota
+	first  chan struct{} // held by the goroutine whose chunk is next
+	flying atomic.Int32  // changes with gate.mu
+}
+
+// quota says how many chunks may be under way at most, when one more of a lane has passed.
+type quota struct{ lane, gate int32 }
+
+// ticket is a chunk that waits at a gate or is under way.
+type ticket struct {
+	*lane
+	deposit  int // bytes
+	admitted chan struct{}
+}
+
+// placesChange is how often a gate asks for places again: their number depends on the time and on the hosts.
+const placesChange = 2 * time.Millisecond
+
+func newLane(n *Node, g *chunkGate, places func(Instant) quota) *lane {
+	return &lane{node: n, gate: g, places: places, first: make(chan struct{}, 1)}
 }
 
 // enter waits until one more may be under way, and charges its chunkCost. leave frees the place.
 //
 // The caller charges contents when it knows their size. Until leave, the throttle keeps a deposit for so many blocks.
 // Without it a parcel for each place would be sent at once, however low the rate is.
-func (g *chunkGate) enter(ctx context.Context, blocks int) (leave func(), err error) {
+func (l *lane) enter(ctx context.Context, blocks int) (leave func(), err error) {
 	select {
-	case g.first <- struct{}{}:
-		defer func() { <-g.first }()
+	case l.first <- struct{}{}:
+		defer func() { <-l.first }()
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	for d := g.delay(); d > 0; d = g.delay() {
-		if !pause(ctx, d) {
-			return nil, ctx.Err()
-		}
-	}
-	deposit := blocks * blockSize
-	g.node.throttle.charge(chunkCost + deposit)
-	g.count(1)
-	return func() {
-		g.node.throttle.charge(-deposit)
-		g.count(-1)
-	}, nil
-}
-
-// delay returns how long the next chunk waits before it asks again; 0: it may go. The place and the throttle are
-// checked together: an earlier answer may be out of date after a wait, and all waiting chunks would leave at once.
-func (g *chunkGate) delay() time.Duration {
-	now := g.node.now()
-	if g.places(now) <= g.flying.Load() {
-		return 2 * time.Millisecond
-	}
-	return g.node.throttle.delay(now)
-}
-
-func (g *chunkGate) count(chunks int32) {
-	g.flying.Add(chunks)
-	if g.group != nil {
-		g.group.Add(chunks)
+	g, t := l.gate, &ticket{lane: l, deposit: blocks * blockSize, admitted: make(chan struct{})}
+	g.add(t)
+	select {
+	case <-t.admitted:
+		return func() { g.remove(t) }, nil
+	case <-ctx.Done():
+		g.remove(t)
+		return nil, ctx.Err()
 	}
 }
-
-// others returns how many chunks the other gates of the group have under way.
-func (g *chunkGate) others() int32 { return g.group.Load() - g.flying.Load() }
 
 // busy says whether any chunk is under way or waits.
-func (g *chunkGate) busy() bool { return g.flying.Load() > 0 || len(g.first) > 0 }
+func (l *lane) busy() bool { return l.flying.Load() > 0 || len(l.first) > 0 }
+
+func (g *chunkGate) add(t *ticket) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.waiting = append(g.waiting, t)
+	g.admitLocked(t.node)
+}
+
+// remove ends a ticket, whether it still waits or not.
+func (g *chunkGate) remove(t *ticket) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if i := slices.Index(g.waiting, t); i >= 0 {
+		g.waiting = slices.Delete(g.waiting, i, i+1)
+	} else {
+		t.node.throttle.charge(-t.deposit)
+		t.flying.Add(-1)
+		g.flying--
+	}
+	g.admitLocked(t.node)
+}
+
+// admitLocked lets all chunks pass that have a place and that the throttle allows. It sets the timer for the others.
+func (g *chunkGate) admitLocked(n *Node) {
+	if g.timer != nil {
+		g.timer.Stop()
+		g.timer = nil
+	}
+	for now := n.now(); len(g.waiting) > 0; {
+		i, delay := g.nextLocked(now), placesChange
+		if i >= 0 {
+			delay = n.throttle.delay(now)
+		}
+		if delay > 0 {
+			g.timer = time.AfterFunc(delay, func() {
+				g.mu.Lock()
+				defer g.mu.Unlock()
+				g.admitLocked(n)
+			})
+			return
+		}
+		t := g.waiting[i]
+		g.waiting = slices.Delete(g.waiting, i, i+1)
+		n.throttle.charge(chunkCost + t.deposit)
+		t.flying.Add(1)
+		g.flying++
+		close(t.admitted)
+	}
+}
+
+// nextLocked returns the index of the waiting chunk whose turn it is; -1: none has a place.
+func (g *chunkGate) nextLocked(now Instant) int {
+	next := -1
+	for i, t := range g.waiting {
+		flying := t.flying.Load()
+		if next >= 0 && g.waiting[next].flying.Load() <= flying {
+			continue
+		}
+		if most := t.places(now); flying < most.lane && g.flying < most.gate {
+			next = i
+		}
+	}
+	return next
+}

@@ -18,13 +18,14 @@ type fetches struct {
 }
 
 func (f *fetches) init(n *Node) {
-	places := func(now Instant) int32 {
+	places := func(now Instant) quota {
+		var most int32 = math.MaxInt32 // BOUNDED by the store that asks
 		if n.throttle.working(now) {
-			return n.throttle.placesBesideHosts()
+			most = n.throttle.placesBesideHosts()
 		}
-		return math.MaxInt32 // BOUNDED by the store that asks
+		return quota{lane: most, gate: most}
 	}
-	f.asking.chunkGate, f.serving.chunkGate = newChunkGate(n, places), newChunkGate(n, places)
+	f.asking.lane, f.serving.lane = newLane(n, new(chunkGate), places), newLane(n, new(chunkGate), places)
 	f.singles = make(chan struct{}, 1)
 }
 
@@ -33,9 +34,9 @@ func (f *fetches) active(now Instant) bool { return f.asking.active(now) || f.se
 // urgentBlocks bounds a call for which a host may wait. A donor throttles only longer calls. Part of the protocol.
 const urgentBlocks = 64
 
-// fetchGate admits calls of Fetch.
+// fetchGate admits calls of Fetch. It is a gate with one lane.
 type fetchGate struct {
-	*chunkGate
+	*lane
 	ended atomic.Int64 // Instant at which the last call ended
 }
 

@@ -37,7 +37,7 @@ func (f *follower) streams(w *work, resyncs int32) {
 // window returns how many operations a replica that is being filled may be behind.
 func (f *follower) window() vol.Seq {
 	ops := mirrorBytes / min(max(f.opBytes, mirrorBytes/mirrorWindow), mirrorBytes)
-	return vol.Seq(max(1, ops*mirrorWindows/max(int(f.resyncs), mirrorWindows)))
+	return vol.Seq(share(ops, mirrorWindows, f.resyncs))
 }
 
 // mirrorsStuck ends the resyncs of replicas that delay initiators without making progress. Called with

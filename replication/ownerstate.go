@@ -81,7 +81,7 @@ type resyncState struct {
 
 	progress
 	compared atomic.Int64 // chunks
-	gate     *chunkGate
+	lane     *lane
 	started  time.Time // when the resync began to run
 	broke    bool      // the replica did not take the live stream
 	stray    bool      // the replica may have stored a write that the owner refused

@@ -129,7 +129,7 @@ func unread(err error) bool { return errors.As(err, new(*badBlock)) || damaged(e
 
 // sendParcel asks which blocks the replica lacks, reads them, and sends them.
 func (s *resync) sendParcel(from origin, blocks []vol.BlockNo) error {
-	leave, err := s.gate.enter(s.ctx, len(blocks))
+	leave, err := s.lane.enter(s.ctx, len(blocks))
 	if err != nil {
 		return err
 	}

@@ -26,7 +26,7 @@ func (s *resync) parcelsOf(source chunkSource, list []chunkBlocks) iter.Seq[[]vo
 		}
 		for len(list) > 0 && s.ctx.Err() == nil {
 			var blocks []vol.BlockNo
-			most := min(int(s.v.node.resyncs.share(orderedBlocks)), s.tours.most)
+			most := min(share(orderedBlocks, resyncsAtOnce, s.v.node.resyncs.active.Load()), s.tours.most)
 			for ; len(list) > 0 && len(blocks) < most; list = list[1:] {
 				blocks = list[0].blocks.list(list[0].chunk, blocks)
 			}

@@ -29,7 +29,7 @@ type resyncQueue struct {
 	active atomic.Int32
 	lone   atomic.Int32 // resyncs that run for a volume with only one good copy
 
-	scheduled, unscheduled atomic.Int32 // chunks under way in the resyncs with a schedule, and in the others
+	scheduled, unscheduled chunkGate // for the resyncs with a schedule, and for the others
 
 	mu       sync.Mutex
 	waiting  []*turn
@@ -144,8 +144,8 @@ func (q *resyncQueue) dispatch() {
 	}
 }
 
-// share returns how much of an allowance a resync gets, such as of the chunks under way. All resyncs together get no
-// more than resyncsAtOnce would, or else one each (BOUNDED).
-func (q *resyncQueue) share(allowance int32) int32 {
-	return max(1, allowance*resyncsAtOnce/max(q.active.Load(), resyncsAtOnce))
+// share returns the part of an allowance that each of the running resyncs gets. Up to few of them get all of it. More
+// get as much together as these would, or else one each (BOUNDED).
+func share(allowance, few int, running int32) int {
+	return max(1, allowance*few/max(int(running), few))
 }

@@ -8,7 +8,6 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/twinsan/twinsan/replication/link"
 	"github.com/twinsan/twinsan/replication/wire"
 	"github.com/twinsan/twinsan/vol"
 )
@@ -82,10 +81,10 @@ func TestResyncOrder(t *testing.T) {
 	}
 }
 
-// TestManyResyncs (Y6): short resyncs run side by side and share the chunks of two; a long one waits for them.
+// TestManyResyncs (Y6): short resyncs run side by side; a long one waits for them.
 func TestManyResyncs(t *testing.T) {
-	n := &Node{cfg: Config{Clock: func() Instant { return second }}}
-	q, s := &n.resyncs, newResync(&Volume{node: n}, 2, &link.Link{}, 1)
+	n := &Node{}
+	q := &n.resyncs
 	q.add(&turn{copies: 2, work: shortWork + 1})
 	for range 2 * shortAtOnce {
 		q.add(&turn{copies: 2, work: shortWork})
@@ -93,9 +92,6 @@ func TestManyResyncs(t *testing.T) {
 	q.dispatch()
 	if got := n.Resyncs(); got.Running != shortAtOnce || got.Waiting != shortAtOnce+1 {
 		t.Fatalf("%+v", got)
-	}
-	if all := shortAtOnce * s.places(second); all != resyncsAtOnce*quietChunks {
-		t.Errorf("BOUNDED: %d chunks may be under way", all)
 	}
 	for range 2*shortAtOnce - resyncsAtOnce {
 		q.leave()

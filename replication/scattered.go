@@ -97,7 +97,7 @@ func (x *scattered) survey(chunks []uint32) error {
 // lacks asks the replica which blocks of a chunk it has nowhere.
 func (x *scattered) lacks(chunk uint32, all spotted) (lacking spotted, err error) {
 	s := x.s
-	leave, err := s.gate.enter(s.ctx, 0)
+	leave, err := s.lane.enter(s.ctx, 0)
 	if err != nil {
 		return lacking, err
 	}

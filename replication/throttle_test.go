@@ -1,7 +1,6 @@
 package replication
 
 import (
-	"context"
 	"math"
 	"math/rand/v2"
 	"sync/atomic"
@@ -241,44 +240,6 @@ func TestTickAdjustsResyncs(t *testing.T) {
 	eventually(t, "the limit is lifted", func() bool { return n.Resyncs().LimitBytes == 0 })
 }
 
-// A chunk asks the throttle when it has a place: the chunks before them may use the allowance up.
-func TestGateAsksThrottleLast(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		n := &Node{cfg: Config{Clock: func() Instant { return second }}}
-		n.throttle.ceiling.Store(ResyncFloor)
-		s := newResync(&Volume{node: n}, 2, nil, 1)
-		s.ctx, s.cancel = context.WithTimeout(t.Context(), time.Minute)
-		defer s.cancel()
-		s.gate.flying.Store(quietChunks)
-		time.AfterFunc(time.Second, func() {
-			n.throttle.charge(quietChunks * chunkBytes)
-			s.gate.flying.Store(0)
-		})
-		if _, err := s.gate.enter(s.ctx, 0); err == nil {
-			t.Error("Y6: a chunk goes although the allowance is used up")
-		}
-	})
-}
-
-// A chunk that has waited for the throttle needs a place again: another resync may have taken the last one.
-func TestGateAsksForPlaceAgain(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		n := &Node{cfg: Config{Clock: func() Instant { return second }}}
-		n.throttle.ceiling.Store(ResyncFloor)
-		n.throttle.filled = second
-		n.throttle.charge(chunkBytes)
-		time.AfterFunc(time.Second, func() {
-			n.resyncs.unscheduled.Store(resyncsAtOnce * quietChunks)
-			n.throttle.charge(-chunkBytes)
-		})
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		if _, err := newResync(&Volume{node: n}, 2, nil, 1).gate.enter(ctx, 0); err == nil {
-			t.Error("Y6: a chunk goes although all places are taken")
-		}
-	})
-}
-
 // A chunk waits for its place while a resync is gentle, and goes when that time is over.
 func TestGateIsGentle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -292,7 +253,7 @@ func TestGateIsGentle(t *testing.T) {
 		s.ctx = t.Context()
 		s.follow(schedule{second, second + Instant(gentle)})
 		for chunk := range parallelChunks {
-			if _, err := s.gate.enter(s.ctx, 0); err != nil {
+			if _, err := s.lane.enter(s.ctx, 0); err != nil {
 				t.Fatal(err)
 			}
 			if waited := time.Since(began); (gentle <= waited) != (gentleChunks <= chunk) || 2*gentle < waited {
@@ -340,10 +301,10 @@ func TestPlaces(t *testing.T) {
 		s.begins(0, difference{}, c.away, nil)
 		s.expect(100)
 		s.advance(c.done)
-		if got := s.places(c.at); got != c.want {
+		if got := s.places(c.at).lane; got != c.want {
 			t.Errorf("%s: %d chunks at a time, want %d", c.name, got, c.want)
 		}
-		if n.SetResyncLatency(2 * BearableLatency); s.places(c.at) == gentleChunks {
+		if n.SetResyncLatency(2 * BearableLatency); s.places(c.at).lane == gentleChunks {
 			t.Errorf("%s: gentle although the administrator lets hosts wait longer", c.name)
 		}
 	}
@@ -360,7 +321,7 @@ func TestPlacesRest(t *testing.T) {
 		s.follow(schedule{second, 10 * second})
 		var got int32
 		for i := range Instant(looks) {
-			got += s.places(second + i*gentleRest)
+			got += s.places(second + i*gentleRest).lane
 		}
 		if got != want {
 			t.Errorf("writes take %v: a chunk may begin at %d of %d looks", took, got, looks)
@@ -368,20 +329,36 @@ func TestPlacesRest(t *testing.T) {
 	}
 }
 
-// TestPlacesOfDozens (Y6): beside hosts, dozens of resyncs take no more places than two would.
+// TestPlacesOfDozens (Y6): dozens of resyncs take no more places than two would, and gentle ones share theirs.
 func TestPlacesOfDozens(t *testing.T) {
-	n := &Node{}
-	n.throttle.write.observe(second, time.Millisecond, ordinary)
-	n.resyncs.active.Store(shortAtOnce)
-	flying := 0
-	for range shortAtOnce {
-		if s := newResync(&Volume{node: n}, 2, nil, 1); s.places(second) > 0 {
-			s.gate.count(1)
-			flying++
-		}
-	}
-	if flying != resyncsAtOnce*parallelChunks {
-		t.Errorf("%d chunks are under way", flying)
+	for _, c := range []struct {
+		name  string
+		write time.Duration // latency now; it is usually 1 ms
+		plan  schedule
+		want  int
+	}{
+		{"no host", 0, schedule{}, resyncsAtOnce * quietChunks},
+		{"beside hosts", time.Millisecond, schedule{}, resyncsAtOnce * parallelChunks},
+		{"late", time.Millisecond, schedule{1, 2}, resyncsAtOnce * sentChunks},
+		{"gentle", 2 * time.Millisecond, schedule{second, 10 * second}, gentleChunks},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			n := &Node{cfg: Config{Clock: func() Instant { return second }}}
+			if n.throttle.write.usual = float64(time.Millisecond); c.write > 0 {
+				n.throttle.write.observe(second, c.write, copying)
+			}
+			passed := make(chan passage, shortAtOnce*quietChunks)
+			for range shortAtOnce {
+				s := newResync(&Volume{node: n}, 2, nil, 1)
+				if c.plan != (schedule{}) {
+					s.follow(c.plan)
+				}
+				arrive(t.Context(), s.lane, 2, passed)
+			}
+			if len(passed) != c.want {
+				t.Errorf("%s: %d chunks are under way, want %d", c.name, len(passed), c.want)
+			}
+		})
 	}
 }
 
@@ -392,7 +369,7 @@ func TestPlacesBesideQueues(t *testing.T) {
 	} {
 		n := &Node{}
 		n.throttle.write.observe(second, usual, oneCopy)
-		if got := newResync(&Volume{node: n}, 2, &link.Link{}, 1).places(second); got != want {
+		if got := newResync(&Volume{node: n}, 2, &link.Link{}, 1).places(second).lane; got != want {
 			t.Errorf("writes take %v: %d chunks at a time, want %d", usual, got, want)
 		}
 	}
