@@ -17,6 +17,7 @@ type target struct {
 	when  string   // only rows with this access: "cached", "uncached"; "" all
 	far   bool     // through the node that does not own
 	fills bool     // fill the LU through it before measuring
+	whole bool     // it takes whole blocks only
 
 	metrics string // URL of the owner's metrics; "": it is no twinsan
 }
@@ -56,7 +57,7 @@ func (b *bench) targets() []target {
 		all = append(all, clusterTargets(beforeLabel, b.before, b.beforeVolume)...)
 	}
 	if b.bare != nil {
-		all = append(all, target{label: bareLabel, url: b.bare.URL, pids: b.bare.PIDs, only: writes},
+		all = append(all, target{label: bareLabel, url: b.bare.URL, pids: b.bare.PIDs, only: writes, whole: true},
 			target{label: bareLabel + ", direct", url: b.bare.URL, pids: b.bare.PIDs, only: mixed})
 	}
 	if b.peer != nil {
@@ -94,6 +95,7 @@ type row struct {
 	sessions int
 	far      bool   // measured through the other node as well
 	worn     bool   // the whole range is overwritten before, 4 KiB at random places
+	partial  bool   // its writes begin and end inside blocks
 	group    string // measured only if it is asked for, by this name or its own; "": always
 }
 
@@ -163,6 +165,8 @@ func allRows(full int64) []row {
 		row{write: true, random: true, bs: "8k", size: full, depth: 32, sessions: 1, far: true, group: machineRows},
 		row{write: true, random: true, bs: "64k", size: full, depth: 16, sessions: 1, far: true, group: machineRows},
 		row{write: true, random: true, bs: "4k", size: full, depth: 128, sessions: 32, group: machineRows},
+		row{write: true, bs: "3k", size: full, depth: 8, sessions: 1, far: true, partial: true, group: machineRows},
+		row{write: true, bs: "63k", size: full, depth: 8, sessions: 1, far: true, partial: true, group: machineRows},
 		row{reads: 70, random: true, bs: "64k", size: full, depth: 16, sessions: 1, far: true, worn: true,
 			group: machineRows})
 }
@@ -171,6 +175,7 @@ func allRows(full int64) []row {
 func (t *target) takes(r row) bool {
 	switch {
 	case t.far && !r.far,
+		t.whole && r.partial,
 		t.only != "" && t.only != r.kind(),
 		t.when != "" && t.when != r.access:
 		return false
