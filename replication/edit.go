@@ -20,6 +20,8 @@ type edit struct {
 type blockReader interface {
 	// fetch reads bytes. The caller has locked their range.
 	fetch(off uint64, dst []byte) error
+	// tryFetch is fetch without waiting. It fails with errNotInRAM.
+	tryFetch(off uint64, dst []byte) error
 }
 
 // edited is what an edit needs of the volume.
@@ -37,27 +39,12 @@ type edited interface {
 func (e edit) overlay(off uint64, data []byte, whole bool) error {
 	from := uint64(e.h.start) * blockSize
 	buf := make([]byte, uint64(e.h.end-e.h.start)*blockSize)
-	if err := e.readEdges(off, uint64(len(data)), buf); err != nil {
+	edges := edgesOf(off, uint64(len(data)))
+	if err := edges.read(e.h.start, buf, e.copy.fetch); err != nil {
 		return err
 	}
 	copy(buf[off-from:], data)
 	return e.of.write(e.h, e.h.start, buf, whole)
-}
-
-// readEdges fills the first and last block of buf, which covers h, where
-// [off, off+n) covers them only partly.
-func (e edit) readEdges(off, n uint64, buf []byte) error {
-	if off%blockSize != 0 {
-		if err := e.copy.fetch(uint64(e.h.start)*blockSize, buf[:blockSize]); err != nil {
-			return err
-		}
-	}
-	if (off+n)%blockSize != 0 && (e.h.end-e.h.start > 1 || off%blockSize == 0) {
-		if err := e.copy.fetch(uint64(e.h.end-1)*blockSize, buf[len(buf)-blockSize:]); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // unmapPart bounds the blocks of one logged unmap, so that no single one keeps a replica busy for long.
@@ -100,7 +87,7 @@ func (e edit) writeSame(r *Request) error {
 	off, end := r.Off, r.Off+r.Len
 	for off < end {
 		n := min(piece-off%piece, end-off)
-		first, last := vol.BlockNo(off/blockSize), vol.BlockNo((off+n+blockSize-1)/blockSize)
+		first, last := blockRange(off, n)
 		var err error
 		if off%blockSize == 0 && n%blockSize == 0 {
 			err = e.of.write(e.h, first, buf[:n], false)
@@ -129,7 +116,7 @@ func (e edit) merge(r *Request, whole bool) error {
 	return e.of.write(e.h, e.h.start, buf, whole)
 }
 
-// change applies the request to the data read from the medium.
+// change applies COMPARE AND WRITE or ORWRITE to the data read from the medium.
 func change(r *Request, medium []byte) error {
 	r.Miscompare = 0
 	switch r.Op {
@@ -145,8 +132,6 @@ func change(r *Request, medium []byte) error {
 		for i := range medium {
 			medium[i] |= r.Data[i]
 		}
-	default:
-		copy(medium, r.Data)
 	}
 	return nil
 }

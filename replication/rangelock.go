@@ -14,11 +14,15 @@ import (
 // Both ranges are granted at the same moment. Taken one after the other they could deadlock with another
 // clone, or with any other operation that waits for both ranges.
 //
+// Two writes may hold a block together if it is an edge of both, and the earlier one has passed its edges on (W7).
+//
 // Operations are sequenced only inside exclusive holds: a planned move waits for no others (M6).
 type hold struct {
 	start, end vol.BlockNo // half open
 	from, to   vol.BlockNo // half open, shared; empty but for clones and snapshots
+	edges      edges       // of a partial write
 	exclusive  bool
+	passed     bool // its write has a number, and rangeLock.passed has its edges
 	granted    bool
 	waited     bool          // it was not granted at once
 	blocks     bool          // it is or was the blocker of a waiter
@@ -34,6 +38,13 @@ func (h *hold) conflicts(o *hold) bool {
 	return (h.exclusive || o.exclusive) && h.start < o.end && o.start < h.end ||
 		o.exclusive && h.from < o.end && o.start < h.to ||
 		h.exclusive && o.from < h.end && h.start < o.to
+}
+
+// follows returns true if h may be granted beside o, although their ranges overlap (W7).
+func (h *hold) follows(o *hold) bool {
+	shared := func(b vol.BlockNo) bool { return h.edges.has(b) && o.edges.has(b) }
+	first, last := max(h.start, o.start), min(h.end, o.end)-1
+	return o.passed && last <= first+1 && shared(first) && shared(last)
 }
 
 type holdList struct{ head, tail *hold }
@@ -62,9 +73,9 @@ func (l *holdList) remove(h *hold) {
 	h.prev, h.next = nil, nil
 }
 
-// conflict returns the last hold of a list, up to last, that conflicts with h, or nil.
+// conflict returns the last hold of a list, up to last, that h has to wait for, or nil.
 func (h *hold) conflict(last *hold) *hold {
-	for last != nil && !last.conflicts(h) {
+	for last != nil && (!last.conflicts(h) || h.follows(last)) {
 		last = last.prev
 	}
 	return last
@@ -97,6 +108,7 @@ type rangeLock struct {
 	waiters holdList
 	alone   int  // exclusive holders
 	freed   bool // some waiter has no blocker
+	passed  passedEdges
 
 	gate      hold // the blocker of postponed waiters
 	postponed int
@@ -241,6 +253,27 @@ func (l *rangeLock) grant(h *hold) {
 	}
 }
 
+// pass lets later writes follow h, whose write has its number now (W7). blocks is the new content of its range.
+func (l *rangeLock) pass(h *hold, blocks []byte, next func(*work)) {
+	if l.passed == nil {
+		l.passed = passedEdges{}
+	}
+	l.passed.add(h, blocks)
+	h.passed = true
+	l.unblock(h)
+	l.rescan(next)
+}
+
+// unblock has the next rescan look at the waiters whose blocker is h.
+func (l *rangeLock) unblock(h *hold) {
+	for w := l.waiters.head; w != nil && h.blocks; w = w.next {
+		if w.blocker == h {
+			w.blocker, l.freed = nil, true
+		}
+	}
+	h.blocks = false
+}
+
 // release removes h, granted or waiting, and calls next for the work of every waiter that can be
 // granted now.
 func (l *rangeLock) release(h *hold, next func(*work)) {
@@ -251,15 +284,14 @@ func (l *rangeLock) release(h *hold, next func(*work)) {
 // leave is release without granting waiters.
 func (l *rangeLock) leave(h *hold) {
 	l.mark(h, -1)
-	for w := l.waiters.head; w != nil && h.blocks; w = w.next {
-		if w.blocker == h {
-			w.blocker, l.freed = nil, true
-		}
-	}
+	l.unblock(h)
 	if h.blocker == &l.gate {
 		l.postponed--
 	}
-	h.blocks, h.blocker = false, nil
+	if h.passed {
+		l.passed.remove(h)
+	}
+	h.blocker, h.passed = nil, false
 	if !h.granted {
 		l.waiters.remove(h)
 		return

@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"bytes"
 	"math/rand/v2"
 	"testing"
 
@@ -102,6 +103,32 @@ func TestRangeLockOfAClone(t *testing.T) {
 	second := &hold{start: 300, end: 301, from: 9, to: 10, exclusive: true, ready: make(chan struct{})}
 	if l.acquire(second) {
 		t.Error("a clone overtook a waiting write into its source")
+	}
+}
+
+// TestRangeLockPassesEdges (W7): a waiter goes on when the write before it has passed its edges, and finds the newest.
+func TestRangeLockPassesEdges(t *testing.T) {
+	var l rangeLock
+	sector := func(no uint64) *hold {
+		return &hold{end: 1, exclusive: true, edges: edgesOf(no*sectorSize, sectorSize), ready: make(chan struct{})}
+	}
+	first, second, read, third := sector(0), sector(1), &hold{end: 1, ready: make(chan struct{})}, sector(2)
+	if !l.acquire(first) || l.acquire(second) || l.acquire(read) || l.acquire(third) {
+		t.Fatal("a hold was granted beside a write without a number")
+	}
+	if l.pass(first, pattern(1, blockSize), nil); !second.granted {
+		t.Fatal("the second write still waits")
+	}
+	if l.pass(second, pattern(2, blockSize), nil); read.granted || third.granted {
+		t.Fatal("the read does not wait, or a write has overtaken it")
+	}
+	l.release(first, nil)
+	got := make([]byte, blockSize)
+	if stored := l.passed.fill(third, got); stored.count != 0 || !bytes.Equal(got, pattern(2, blockSize)) {
+		t.Error("the edge is not that of the second write")
+	}
+	if l.release(second, nil); !read.granted || l.passed.fill(third, got).count != 1 {
+		t.Error("the writes have left, and something of them is still there")
 	}
 }
 

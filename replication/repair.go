@@ -21,7 +21,7 @@ func (m *mender) fetch(off uint64, dst []byte) error {
 	if c == nil {
 		return errElsewhere
 	}
-	next, end := vol.BlockNo(off/blockSize), vol.BlockNo((off+uint64(len(dst))+blockSize-1)/blockSize)
+	next, end := blockRange(off, uint64(len(dst)))
 	for attempt := 0; ; attempt++ {
 		err := c.Read(m.ctx, off, dst)
 		var bad *lsfs.CorruptError
@@ -49,6 +49,14 @@ func (m *mender) fetch(off uint64, dst []byte) error {
 			return &badBlock{bad.Block}
 		}
 	}
+}
+
+// tryFetch is fetch of what is in RAM.
+func (m *mender) tryFetch(off uint64, dst []byte) error {
+	if c := m.of.localCopy(); c == nil || !c.TryRead(off, dst) {
+		return errNotInRAM
+	}
+	return nil
 }
 
 // repair fetches a damaged block by its fingerprint and stores it. If no replica has the block, the store gives it up

@@ -189,9 +189,7 @@ func (r *Request) span() uint64 {
 }
 
 // blocks returns the range of blocks that r touches, half open.
-func (r *Request) blocks() (first, last vol.BlockNo) {
-	return vol.BlockNo(r.Off / blockSize), vol.BlockNo((r.Off + r.span() + blockSize - 1) / blockSize)
-}
+func (r *Request) blocks() (first, last vol.BlockNo) { return blockRange(r.Off, r.span()) }
 
 // badBlock is ErrMedium with the number of the block.
 type badBlock struct{ block vol.BlockNo }

@@ -134,6 +134,19 @@ func (v *Volume) lock(h *hold, r *Request, done <-chan struct{}) error {
 	return err
 }
 
+// tryLock is lock for a caller that must not wait. If it returns false, nothing is locked, and lock finds the cause.
+func (v *Volume) tryLock(h *hold, r *Request) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if !v.serves() || r.tooOld(v.node.now) || v.astray(r) || !v.locks.free(h) || v.recheck(r) != nil {
+		return false
+	}
+	h.term = v.term
+	v.locks.mark(h, 1)
+	v.locks.grant(h)
+	return true
+}
+
 func (v *Volume) unlockRange(h *hold) {
 	v.letGo(h)
 	v.node.Kick()
@@ -148,13 +161,40 @@ func (v *Volume) letGo(h *hold) {
 	v.node.finish(refused)
 }
 
+// maySequence returns true if operations may get numbers under the lock h. They may even while the volume is being
+// given away, which waits for exclusive holds (M6). They may not in a later term than that of h: the caller may have
+// read data in the earlier one (W1). Called with mu.
+func (v *Volume) maySequence(h *hold) bool {
+	return v.g.Role() == Active && v.gone == nil && h.term == v.term
+}
+
+// passedEdges copies the edges of h that writes in flight have passed on into blocks, the buffer for its range. It
+// returns the other edges: the store has their newest content. The caller has locked h.
+func (v *Volume) passedEdges(h *hold, blocks []byte) (stored edges) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.locks.passed.fill(h, blocks)
+}
+
+// sequenceHeld sequences w, whose own range the caller has locked. The range is unlocked when w retires. Unless blocks
+// is nil, it is the new content of the range, and w passes its edges on (W7).
+func (v *Volume) sequenceHeld(w *work, blocks []byte) error {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if !v.maySequence(&w.hold) {
+		return errElsewhere
+	}
+	if v.sequence(w); blocks != nil {
+		v.locks.pass(&w.hold, blocks, v.start)
+	}
+	return nil
+}
+
 // execute sequences w inside the range that the caller has locked with h, waits until w has committed,
-// and returns its id. It works even while the volume is being given away, which waits for exclusive
-// holds (M6). It does not sequence w in a later term than that of h: the caller may have read data in
-// the earlier one (W1).
+// and returns its id.
 func (v *Volume) execute(w *work, h *hold) (vol.OpID, error) {
 	v.mu.Lock()
-	if v.g.Role() != Active || v.gone != nil || h.term != v.term {
+	if !v.maySequence(h) {
 		v.mu.Unlock()
 		v.node.unpin(w)
 		v.node.works.put(w)

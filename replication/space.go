@@ -103,6 +103,13 @@ func (s *space) othersHaveRoom() bool {
 	return true
 }
 
+// ample returns true if no write of the volume needs the room of the blocks that it replaces, in any pool. own is the
+// free room of this node's pool.
+func (s *space) ample(own uint64) bool {
+	c := s.copy.Load()
+	return c != nil && (reserved(c.Copy) || own >= uint64(s.works.used.Load()+roomMargin)) && s.othersHaveRoom()
+}
+
 // promised is a copy for which the pool may keep room.
 type promised interface {
 	Reserved() bool

@@ -1,7 +1,7 @@
 package replication
 
-// Submit starts an operation (see Request). A write of whole blocks is reduced on the calling goroutine
-// and queued. Requests that need to read first continue on a goroutine of their own.
+// Submit starts an operation (see Request). A short write is reduced on the calling goroutine and queued. Requests that
+// have to wait for a read continue on a goroutine of their own.
 func (v *Volume) Submit(r *Request) { v.SubmitSince(r, v.Dropped()) }
 
 // Dropped counts how often sessions of hosts that use the volume were dropped.
@@ -46,8 +46,8 @@ func (v *Volume) submitHere(r *Request) {
 	case r.Op == OpRead && v.policy.asks(v.lease.Load()) && v.readWarm(r):
 	case r.Op == OpRead || r.Op == OpExtents:
 		v.node.spawn(func() { v.readSlow(r) })
-	case r.Op == OpWrite && r.Off%blockSize == 0 && r.Len%blockSize == 0 && !v.mayBeStray(r):
-		v.writer.blocks(r)
+	case r.Op == OpWrite && (!r.Atomic || (r.Off|r.Len)%blockSize == 0) && !v.mayBeStray(r):
+		v.writer.submit(r)
 	case v.quick(r):
 	default:
 		ownData(r)
@@ -56,8 +56,8 @@ func (v *Volume) submitHere(r *Request) {
 }
 
 // slow executes requests that read before they write, or that need more than one range, under the range
-// lock: writes that cover blocks partly, unmaps with partial blocks at their ends, WRITE SAME, COMPARE
-// AND WRITE (C1), ORWRITE, clones (C4) and changes of the state (C2).
+// lock: unmaps, WRITE SAME, COMPARE AND WRITE (C1), ORWRITE, clones (C4) and changes of the state (C2). Of
+// writes it gets the atomic ones that cover blocks partly, and those that may be stray (Z1).
 func (v *Volume) slow(r *Request) {
 	var err error
 	switch r.Op {
@@ -66,7 +66,7 @@ func (v *Volume) slow(r *Request) {
 	case OpClone:
 		err = v.clone(r)
 	default:
-		err = v.writer.modify(r, &v.owner.mender)
+		err = v.writer.modify(r)
 	}
 	v.node.answer(r, err)
 	v.node.sendAnswers()

@@ -1,7 +1,7 @@
 package replication
 
 import (
-	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -24,6 +24,7 @@ type writer struct {
 	works  *workPool
 	policy *policy
 	space  *space
+	copy   blockReader
 	of     sequencing
 }
 
@@ -33,7 +34,10 @@ type workshop interface {
 	reduce(w *work, start vol.BlockNo, data []byte, dup, compress bool)
 	unpin(w *work)
 	wholeMax() int
+	freeRoom() uint64
 	Kick()
+	// answer completes a request that got no number, or passes it on to the owner.
+	answer(r *Request, err error)
 	// sendAnswers sends the answers of a batch of completed requests.
 	sendAnswers()
 }
@@ -41,7 +45,11 @@ type workshop interface {
 // sequencing is what a writer needs of the volume.
 type sequencing interface {
 	lock(h *hold, r *Request, done <-chan struct{}) error
+	tryLock(h *hold, r *Request) bool
 	unlockRange(h *hold)
+	letGo(h *hold)
+	passedEdges(h *hold, blocks []byte) (stored edges)
+	sequenceHeld(w *work, blocks []byte) error
 	// enqueue sequences an operation when its range is free. It returns false, without effect, if this node may not
 	// execute the operation.
 	enqueue(w *work) bool
@@ -51,11 +59,11 @@ type sequencing interface {
 	vouched(term uint64) error
 }
 
-// blocks is the write path: reduce, lock, sequence. It does not block, and a write of one part
+// submit is the write path: reduce, lock, sequence. It does not block, and a write of one part
 // allocates nothing.
-func (x *writer) blocks(r *Request) {
-	switch {
-	case len(r.Data) <= partBytes:
+func (x *writer) submit(r *Request) {
+	switch start, end := r.blocks(); {
+	case int(end-start)*blockSize <= partBytes:
 		x.part(r.Off, r.Data, r, r, nil)
 		return
 	case r.Atomic && len(r.Data) > x.node.wholeMax():
@@ -71,23 +79,38 @@ func (x *writer) blocks(r *Request) {
 		return
 	}
 	ownData(r) // another attempt may begin after Submit has returned
-	whole := &parts{r: r}
-	count := (len(r.Data) + partBytes - 1) / partBytes
-	size := (len(r.Data)/count + blockSize - 1) &^ (blockSize - 1) // so that all parts have about the same length
-	whole.left.Store(int32((len(r.Data) + size - 1) / size))
+	list := divide(r.Off, r.Data)
+	whole := &parts{r: r, node: x.node}
+	whole.left.Store(int32(len(list)))
 	// Reduction takes some 5 ms of CPU time per MiB, so the parts are spread over the cores, and the
 	// caller continues to receive.
 	n, off := x.node, r.Off
-	for data := r.Data; len(data) > 0; {
-		part, at := data[:min(len(data), size)], off
+	for _, part := range list {
+		at := off
 		n.spawn(func() {
 			x.part(at, part, r, nil, whole.done)
 			n.Kick()
 			n.sendAnswers()
 		})
 		off += uint64(len(part))
-		data = data[len(part):]
 	}
+}
+
+// divide cuts a long write into parts of about the same length. An edge is a part of its own, so that the others need
+// no old content.
+func divide(off uint64, data []byte) [][]byte {
+	head, tail := int(-off%blockSize), int((off+uint64(len(data)))%blockSize)
+	body := data[head : len(data)-tail]
+	count := (len(body) + partBytes - 1) / partBytes
+	list := make([][]byte, 0, count+2)
+	if head > 0 {
+		list = append(list, data[:head])
+	}
+	list = slices.AppendSeq(list, slices.Chunk(body, (len(body)/count+blockSize-1)&^(blockSize-1)))
+	if tail > 0 {
+		list = append(list, data[len(data)-tail:])
+	}
+	return list
 }
 
 // parts collects the results of the parts of one long write. If some parts took effect here, the whole
@@ -95,6 +118,7 @@ func (x *writer) blocks(r *Request) {
 // the request's own data.
 type parts struct {
 	r    *Request
+	node workshop
 	left atomic.Int32
 	good atomic.Bool // a part has taken effect
 	err  atomic.Pointer[error]
@@ -115,60 +139,64 @@ func (p *parts) done(err error) {
 		endRequest(p.r, nil)
 	case p.r.refusal != nil && p.r.refusal != errMoved && p.r.begun:
 		endRequest(p.r, ErrUnavailable) // a refusal would mean that nothing took effect, but a part did
-	case errors.Is(*e, errElsewhere):
-		p.r.elsewhere(p.r)
 	default:
-		endRequest(p.r, translate(*e))
+		p.node.answer(p.r, *e)
 	}
 }
 
-// part writes whole blocks that fit one operation, and completes r or calls then. ask is the request
-// that the blocks are part of.
+// part writes data that fits one operation, and completes r or calls then. ask is the request that the data is part of.
 func (x *writer) part(off uint64, data []byte, ask, r *Request, then func(error)) {
-	n := x.node
-	w := x.works.get(len(data) + blockSize)
+	start, end := blockRange(off, uint64(len(data)))
+	size := int(end-start) * blockSize
+	w := x.works.get(size + blockSize)
 	if w == nil {
-		finishPart(r, then, ErrBusy)
+		x.endPart(r, then, ErrBusy)
 		return
 	}
-	start := vol.BlockNo(off / blockSize)
-	n.reduce(w, start, data, x.policy.shares(), x.policy.compress.Load())
 	w.ask, w.req, w.then = ask, r, then
-	var err error
-	switch {
-	case !x.space.hasRoom(w):
-		err = ErrNoSpace
-	case !x.of.enqueue(w):
-		err = errElsewhere
-	default:
-		return
+	if len(data) < size {
+		x.partial(w, off, data)
+	} else if err := x.prepare(w, start, data); err != nil {
+		x.refuse(w, err)
+	} else if !x.of.enqueue(w) {
+		x.refuse(w, errElsewhere)
 	}
-	n.unpin(w)
-	x.works.put(w)
-	finishPart(r, then, err)
 }
 
-// finishPart ends a part that got no number.
-func finishPart(r *Request, then func(error), err error) {
-	switch {
-	case r == nil:
+// prepare makes w a write of whole blocks. It returns ErrNoSpace if the pools have no room for them.
+func (x *writer) prepare(w *work, start vol.BlockNo, data []byte) error {
+	x.node.reduce(w, start, data, x.policy.shares(), x.policy.compress.Load())
+	if !x.space.hasRoom(w) {
+		return ErrNoSpace
+	}
+	return nil
+}
+
+// refuse frees the work of a part that gets no number, and ends the part.
+func (x *writer) refuse(w *work, err error) {
+	r, then := w.req, w.then
+	x.node.unpin(w)
+	x.works.put(w)
+	x.endPart(r, then, err)
+}
+
+func (x *writer) endPart(r *Request, then func(error), err error) {
+	if r == nil {
 		then(err)
-	case err == errElsewhere:
-		r.elsewhere(r)
-	default:
-		endRequest(r, err)
+	} else {
+		x.node.answer(r, err)
 	}
 }
 
 // modify reads, changes and writes one range under one lock (C1).
-func (x *writer) modify(r *Request, copy blockReader) error {
+func (x *writer) modify(r *Request) error {
 	first, last := r.blocks()
 	h := &hold{start: first, end: last, exclusive: true}
 	if err := x.of.lock(h, r, nil); err != nil {
 		return err
 	}
 	defer x.of.unlockRange(h)
-	e := edit{x, copy, h}
+	e := edit{x, x.copy, h}
 	switch r.Op {
 	case OpWrite:
 		return e.overlay(r.Off, r.Data, r.Atomic)
@@ -197,12 +225,11 @@ func (x *writer) write(h *hold, start vol.BlockNo, data []byte, whole bool) erro
 		if w == nil {
 			return ErrBusy
 		}
-		x.node.reduce(w, start, part, x.policy.shares(), x.policy.compress.Load())
 		w.op.Warm = len(part) <= quickBytes
-		if !x.space.hasRoom(w) {
+		if err := x.prepare(w, start, part); err != nil {
 			x.node.unpin(w)
 			x.works.put(w)
-			return ErrNoSpace
+			return err
 		}
 		if _, err := x.of.execute(w, h); err != nil {
 			return err

@@ -184,8 +184,10 @@ func (c *client) step() {
 		c.readOwn(v)
 	case k < 72:
 		c.unmap(c.some(v))
-	case k < 78:
+	case k < 76:
 		c.ragged(v)
+	case k < 79:
+		c.journal(v)
 	case k < 83:
 		c.same(v)
 	case k < 90:

@@ -16,7 +16,7 @@
 //	history     each 4 KiB block is a register with one writer: a read returns a version
 //	            that is not older than the newest acknowledged or ever returned when the
 //	            read began, and a version that its writer gave up never comes back (I1,
-//	            I2, I9, I13, register.go)
+//	            I2, I9, I13, register.go); also with several commands to one block (W7, journal.go)
 //	stores      a store fails only after a fault of its disk (DURABLE)
 //	copies      when a write is acknowledged, every recorded in-sync replica has it on its
 //	            disk (I5, I6); at the end all are equal, ordered state too (I7)

@@ -41,6 +41,8 @@ var mutants = []struct{ name, rule string }{
 	{"W6-lone", "what was written in two RAMs is acknowledged in one"},
 	{"W6-idle", "a store that stops while nothing is written is not noticed"},
 	{"W6-stopped", "a read that finds its node's store stopped is a medium error"},
+	{"W7-edges", "a write reads its edges from the store although writes to them are in flight"},
+	{"W7-numbered", "a write follows another one that has no number yet"},
 	{"B4-yield", "an owner that finds a longer log gives the volume away and goes on counting"},
 	{"R1", "reads are answered without a lease"},
 	{"R1-before", "the lease is looked at before the data is fetched"},

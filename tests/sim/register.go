@@ -8,7 +8,7 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// register is the history of one block. One client writes it, one command at a time, any client
+// register is the history of one block. One client writes it, one command at a time (but see journal), any client
 // reads it. A version is a content that its writer has sent.
 //
 //	versions  0 is the hole of a new volume; the last is the newest that was sent

@@ -277,6 +277,20 @@ func (w *world) oneLock() {
 	w.mend(func() {})
 }
 
+// journals: each host has several writes to one block in flight, while the disk of the replica is slow.
+func (w *world) journals() {
+	w.setSlow(2, 20*time.Millisecond)
+	for _, c := range w.clients {
+		w.open.Go(func() {
+			for range 20 {
+				c.journal(1)
+			}
+		})
+	}
+	time.Sleep(10 * time.Second)
+	w.mend(func() { w.setSlow(2, 0) })
+}
+
 // put writes a block of a host through a node once, and returns the result.
 func (w *world) put(c *client, id replication.NodeID, reg *register, data []byte) error {
 	i := reg.sent(data)

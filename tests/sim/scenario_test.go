@@ -54,6 +54,7 @@ var scenarios = []scenario{
 	{name: "a stray command that reads through two reigns", nodes: 2, play: (*world).strayThatReads},
 	{name: "COMPARE AND WRITE at a deposed owner", nodes: 2, play: (*world).comparesAtDeposed},
 	{name: "three hosts and one lock", nodes: 2, play: (*world).oneLock},
+	{name: "three hosts and their journals", nodes: 2, play: (*world).journals},
 	{name: "a fence in a stream of writes", nodes: 2, play: (*world).fenceInStream},
 	{name: "two changes of one ordered state", nodes: 2, play: (*world).twoChanges},
 	{name: "every door knows a change that is acknowledged", nodes: 2, play: (*world).everyDoorKnows},
