@@ -1,6 +1,9 @@
 package scsi
 
 import (
+	"errors"
+	"sync/atomic"
+
 	"github.com/twinsan/twinsan/server/scsi/cdb"
 )
 
@@ -18,7 +21,39 @@ func (t *Task) submit(op RequestOp, off, length uint64, data []byte) {
 	t.state.unit.Volume.Submit(r)
 }
 
-// requestDone is every request's Done.
+// submitAll hands several requests of the task to the volume at once. When all are done, the task goes on as if its own
+// request had ended like the one with the gravest result.
+func (t *Task) submitAll(list []Request) {
+	var left atomic.Int32
+	left.Store(int32(len(list)))
+	done := func(*Request) {
+		if left.Add(-1) == 0 {
+			worst := gravest(list)
+			t.Req.Op, t.Req.Off, t.Req.Bad, t.Req.Err = worst.Op, worst.Off, worst.Bad, worst.Err
+			requestDone(&t.Req)
+		}
+	}
+	state, recheck, volume := t.Req.State, t.recheck, t.state.unit.Volume
+	for i := range list {
+		r := &list[i]
+		r.State, r.Recheck, r.Abandoned, r.Done = state, recheck, &t.Aborted, done
+		volume.Submit(r)
+	}
+}
+
+// gravest returns the first request that has failed, or else any. ErrUnavailable comes before other errors: no answer
+// may leave while the outcome of a request is unknown.
+func gravest(list []Request) *Request {
+	worst := &list[0]
+	for i := range list {
+		if r := &list[i]; worst.Err == nil || errors.Is(r.Err, ErrUnavailable) {
+			worst = r
+		}
+	}
+	return worst
+}
+
+// requestDone is the Done of a task's own request.
 func requestDone(r *Request) {
 	t := taskOf(r)
 	s := t.Nexus.server

@@ -63,12 +63,14 @@ func harmlessStart(b *[16]byte) bool { return b[4]&0xf3 == 0x01 }
 // harmlessAllow: PREVENT ALLOW MEDIUM REMOVAL that allows removal.
 func harmlessAllow(b *[16]byte) bool { return b[4]&0x03 == 0 }
 
-// recheck is every request's Recheck. The ordered state has changed between Begin and the request's
+// recheck is the Recheck of a task's own request.
+func recheck(r *Request) error { return taskOf(r).recheck(r) }
+
+// recheck checks a request of the task again. The ordered state has changed between Begin and the request's
 // turn, so the checks that depend on it are made again, and a task that was aborted meanwhile does
 // not start. The grant is read first: a goroutine that sees the grant of a reset also sees the
 // tasks that the reset aborted (publish works in the other order).
-func recheck(r *Request) error {
-	t := taskOf(r)
+func (t *Task) recheck(r *Request) error {
 	cmd := t.state.cmd
 	g := t.state.itl.grant.Load()
 	switch {
