@@ -22,11 +22,13 @@
 // write locks its range, gets the next sequence number (sequence.go), and is queued for the local log
 // and for the link to every replica; Kick sends and commits. When the local log and every replica that
 // counts (W4) have the write on stable storage, it retires (owner.go): its range is unlocked and the
-// request completes. A write that covers a block only in part locks first, and may follow other such writes in
-// flight (partial.go, edges.go). A read checks the filter of ranges in flight, reads the caches, checks the filter
-// again, and then the lease. If all of that succeeds it is answered on the caller's goroutine, else it
-// continues on a goroutine of its own under a shared range lock. Where the lease is not enough, the
-// owner asks the other nodes before it answers (confirm.go).
+// request completes. A write that covers a block only in part locks first, and may follow other such
+// writes in flight (partial.go, edges.go).
+//
+// A read checks the filter of ranges in flight, reads the caches, checks the filter again, and then the
+// lease. If all of that succeeds it is answered on the caller's goroutine, else it continues on a
+// goroutine of its own under a shared range lock. Where the lease is not enough, the owner asks the
+// other nodes before it answers (confirm.go).
 //
 // Besides its blocks a volume has one small ordered state, changed by operations of the stream
 // (state.go, statechange.go). A request is checked against it when it gets its sequence number. Ranges

@@ -17,7 +17,7 @@ func (x *writer) partial(w *work, off uint64, data []byte) {
 		x.partialBlocking(w, off, data, false)
 		return
 	}
-	switch err := x.merge(w, off, data, x.copy.tryFetch); {
+	switch err := x.overlay(w, off, data, x.copy.tryFetch); {
 	case err == errNotInRAM:
 		x.partialBlocking(w, off, data, true)
 	case err != nil:
@@ -39,7 +39,7 @@ func (x *writer) partialBlocking(w *work, off uint64, data []byte, locked bool) 
 		}
 		if err != nil {
 			x.refuse(w, err)
-		} else if err = x.merge(w, off, data, x.copy.fetch); err != nil {
+		} else if err = x.overlay(w, off, data, x.copy.fetch); err != nil {
 			x.of.letGo(&w.hold)
 			x.refuse(w, err)
 		}
@@ -48,18 +48,18 @@ func (x *writer) partialBlocking(w *work, off uint64, data []byte, locked bool) 
 	})
 }
 
-// merge makes w of data and the newest content of its edges, and sequences it. w has locked its range. After an error
+// overlay makes w of data and the newest content of its edges, and sequences it. w has locked its range. After an error
 // it still has the range, and no number.
-func (x *writer) merge(w *work, off uint64, data []byte, fetch func(off uint64, dst []byte) error) error {
+func (x *writer) overlay(w *work, off uint64, data []byte, fetch func(off uint64, dst []byte) error) error {
 	h := &w.hold
 	buf := takeBuffer(int(h.end-h.start) * blockSize)
 	defer putBuffer(buf)
-	stored := x.of.passedEdges(h, *buf)
+	stored := x.of.fillEdges(h, *buf)
 	if err := stored.read(h.start, *buf, fetch); err != nil {
 		return err
 	}
 	copy((*buf)[off%blockSize:], data)
-	if err := x.prepare(w, h.start, *buf); err != nil {
+	if err := x.makeWrite(w, h.start, *buf); err != nil {
 		return err
 	}
 	w.op.Warm = len(data) <= quickBytes

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
 	"github.com/twinsan/twinsan/vol"
@@ -172,6 +173,34 @@ func TestUnreadableEdge(t *testing.T) {
 		}
 	}
 	a.write(t, bad*blockSize, pattern(1, blockSize))
+}
+
+// roomlessCopy admits no write.
+type roomlessCopy struct{ Copy }
+
+func (roomlessCopy) Admit(vol.BlockNo, []dedup.Block) bool { return false }
+
+// A partial write that finds no room leaves its range unlocked.
+func TestPartialWithoutRoom(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	b.wrapPool(1, func(p Pool) Pool { return wrappedPool{p, func(c Copy) Copy { return roomlessCopy{c} }} })
+	a, _ := b.pair(1 << 20)
+	if err := a.do(&Request{Op: OpWrite, Len: sectorSize, Data: pattern(1, sectorSize)}); err != ErrNoSpace {
+		t.Errorf("the write ends with %v", err)
+	}
+	if !a.Volume(1).locks.clear(0, 1) {
+		t.Error("its block is still locked")
+	}
+}
+
+// A partial write cannot be postponed, so it must not keep the postponed ones waiting (L7).
+func TestPartialIsNoFlood(t *testing.T) {
+	f, w := flight{flood: &flood{most: floodBytes}}, &work{buf: make([]byte, longBytes), ask: &Request{}}
+	whole := f.longBytes(w)
+	if w.hold.edges = edgesOf(sectorSize, longBytes); whole != longBytes || f.longBytes(w) != 0 {
+		t.Errorf("whole blocks count as %d bytes, and others as %d", whole, f.longBytes(w))
+	}
 }
 
 func TestDivide(t *testing.T) {

@@ -35,7 +35,7 @@ func (v *Volume) quick(r *Request) bool {
 		return false
 	}
 	if err == nil {
-		err = v.writer.prepare(w, start, *buf)
+		err = v.writer.makeWrite(w, start, *buf)
 	}
 	if err == nil {
 		w.req, w.op.Warm = r, true

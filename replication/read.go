@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/twinsan/twinsan/lsfs"
-	"github.com/twinsan/twinsan/vol"
 )
 
 // TryRead serves a read from memory (see the device server's Volume). If a write is in flight on the
@@ -20,7 +19,7 @@ func (v *Volume) TryRead(off uint64, dst []byte) bool {
 
 // fetchWarm reads from memory, unless a write is in flight on the range (R2).
 func (v *Volume) fetchWarm(off uint64, dst []byte) bool {
-	start, end := vol.BlockNo(off/blockSize), vol.BlockNo((off+uint64(len(dst))+blockSize-1)/blockSize)
+	start, end := blockRange(off, uint64(len(dst)))
 	c := v.copy.replica.Load()
 	return c != nil && v.locks.clear(start, end) && c.TryRead(off, dst) && v.locks.clear(start, end)
 }
@@ -44,7 +43,8 @@ func (v *Volume) readWarm(r *Request) bool {
 // readSlow reads with I/O, under a shared lock: writes in flight on the range commit first, later ones
 // wait (R2).
 func (v *Volume) readSlow(r *Request) {
-	h := &hold{start: vol.BlockNo(r.Off / blockSize), end: vol.BlockNo((r.Off + r.Len + blockSize - 1) / blockSize)}
+	start, end := r.blocks()
+	h := &hold{start: start, end: end}
 	if v.owner.sample.read.Load() && v.owner.sample.read.CompareAndSwap(true, false) {
 		defer v.node.sampled(&v.node.throttle.read, v.node.now(), ordinary)
 	}

@@ -168,9 +168,9 @@ func (v *Volume) maySequence(h *hold) bool {
 	return v.g.Role() == Active && v.gone == nil && h.term == v.term
 }
 
-// passedEdges copies the edges of h that writes in flight have passed on into blocks, the buffer for its range. It
+// fillEdges copies the edges of h that writes in flight have passed on into blocks, the buffer for its range. It
 // returns the other edges: the store has their newest content. The caller has locked h.
-func (v *Volume) passedEdges(h *hold, blocks []byte) (stored edges) {
+func (v *Volume) fillEdges(h *hold, blocks []byte) (stored edges) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.locks.passed.fill(h, blocks)

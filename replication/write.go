@@ -48,7 +48,7 @@ type sequencing interface {
 	tryLock(h *hold, r *Request) bool
 	unlockRange(h *hold)
 	letGo(h *hold)
-	passedEdges(h *hold, blocks []byte) (stored edges)
+	fillEdges(h *hold, blocks []byte) (stored edges)
 	sequenceHeld(w *work, blocks []byte) error
 	// enqueue sequences an operation when its range is free. It returns false, without effect, if this node may not
 	// execute the operation.
@@ -156,15 +156,15 @@ func (x *writer) part(off uint64, data []byte, ask, r *Request, then func(error)
 	w.ask, w.req, w.then = ask, r, then
 	if len(data) < size {
 		x.partial(w, off, data)
-	} else if err := x.prepare(w, start, data); err != nil {
+	} else if err := x.makeWrite(w, start, data); err != nil {
 		x.refuse(w, err)
 	} else if !x.of.enqueue(w) {
 		x.refuse(w, errElsewhere)
 	}
 }
 
-// prepare makes w a write of whole blocks. It returns ErrNoSpace if the pools have no room for them.
-func (x *writer) prepare(w *work, start vol.BlockNo, data []byte) error {
+// makeWrite makes w a write of whole blocks. It returns ErrNoSpace if the pools have no room for them.
+func (x *writer) makeWrite(w *work, start vol.BlockNo, data []byte) error {
 	x.node.reduce(w, start, data, x.policy.shares(), x.policy.compress.Load())
 	if !x.space.hasRoom(w) {
 		return ErrNoSpace
@@ -226,7 +226,7 @@ func (x *writer) write(h *hold, start vol.BlockNo, data []byte, whole bool) erro
 			return ErrBusy
 		}
 		w.op.Warm = len(part) <= quickBytes
-		if err := x.prepare(w, start, part); err != nil {
+		if err := x.makeWrite(w, start, part); err != nil {
 			x.node.unpin(w)
 			x.works.put(w)
 			return err
