@@ -75,10 +75,11 @@ func TestRowsMeetTheirTargets(t *testing.T) {
 // TestMachineRows: the rows of virtual machines take long, so they are measured only when asked for.
 func TestMachineRows(t *testing.T) {
 	for rows, want := range map[string]string{
-		"":            "",
-		"costs":       "",
-		"64K":         "64K random write; 64K random, 70 % reads",
-		machineRows:   "8K random write; 8K random write; 64K random write; 4K random write; 64K random, 70 % reads",
+		"":      "",
+		"costs": "",
+		"64K":   "64K random write; 64K random, 70 % reads",
+		machineRows: "8K random write; 8K random write; 64K random write; 4K random write; " +
+			"3K sequential write; 63K sequential write; 64K random, 70 % reads",
 		"70 % reads":  "64K random, 70 % reads",
 		"1M sequenti": "",
 	} {
