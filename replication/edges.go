@@ -86,7 +86,7 @@ func (p passedEdges) remove(h *hold) {
 	}
 }
 
-// fill copies the passed edges of h into blocks, the buffer for its range. It returns the other edges.
+// fill copies the passed edges of h into blocks, the buffer for its range (W7). It returns the other edges.
 func (p passedEdges) fill(h *hold, blocks []byte) (stored edges) {
 	for _, b := range h.edges.list() {
 		if e := p[b]; e != nil {

@@ -134,7 +134,8 @@ func (v *Volume) lock(h *hold, r *Request, done <-chan struct{}) error {
 	return err
 }
 
-// tryLock is lock for a caller that must not wait. If it returns false, nothing is locked, and lock finds the cause.
+// tryLock is lock for a caller that reads before it writes (C1) and must not wait. If it returns false, nothing is
+// locked, and lock finds the cause.
 func (v *Volume) tryLock(h *hold, r *Request) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
