@@ -2,6 +2,7 @@ package api_test
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net"
 	"sync"
@@ -55,7 +56,9 @@ func (w *wire) lose(t *testing.T) {
 		if e := raw.Control(func(fd uintptr) {
 			err = unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER,
 				&unix.SockFprog{Len: 1, Filter: &drop})
-		}); e != nil || err != nil {
+		}); errors.Is(err, unix.EPERM) {
+			t.Skip("needs root: this kernel lets no other user attach a filter to a TCP socket")
+		} else if e != nil || err != nil {
 			t.Fatal(e, err)
 		}
 	}
