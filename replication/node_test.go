@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"path/filepath"
+	"runtime/pprof"
 	"slices"
 	"strings"
 	"sync"
@@ -492,7 +493,9 @@ func eventually(t testing.TB, what string, ok func() bool) {
 	deadline := time.Now().Add(patience)
 	for !ok() {
 		if time.Now().After(deadline) {
-			t.Fatalf("%s did not come true in %s", what, patience)
+			var stacks strings.Builder
+			_ = pprof.Lookup("goroutine").WriteTo(&stacks, 1) // a Builder does not fail
+			t.Fatalf("%s did not come true in %s\n%s", what, patience, &stacks)
 		}
 		<-time.After(2 * time.Millisecond)
 	}
