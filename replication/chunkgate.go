@@ -9,7 +9,7 @@ import (
 )
 
 // chunkGate admits the chunks and parcels of resyncs, or of repairs, that share their places (Y6). Each of them has a
-// lane. A free place goes to the lane with the fewest chunks under way, and among these to the one that came first.
+// lane. A free place goes to the lane with the fewest chunks under way. In a tie, the longest wait wins.
 //
 // mu comes before the lock of the throttle.
 type chunkGate struct {

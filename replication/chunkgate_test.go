@@ -78,7 +78,7 @@ func TestGatePassesBlockedLane(t *testing.T) {
 	})
 }
 
-// A chunk needs a place and the throttle's consent at the same moment. One that gives up takes nothing with it.
+// A chunk passes only when it has a place and the throttle allows it. A cancelled chunk keeps no place.
 func TestGateAsksThrottle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, lanes := lanesOf(3, quota{lane: 1, gate: 1})

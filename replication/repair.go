@@ -51,7 +51,7 @@ func (m *mender) fetch(off uint64, dst []byte) error {
 	}
 }
 
-// tryFetch is fetch of what is in RAM.
+// tryFetch reads bytes from RAM. It returns errNotInRAM if that would need a device.
 func (m *mender) tryFetch(off uint64, dst []byte) error {
 	if c := m.of.localCopy(); c == nil || !c.TryRead(off, dst) {
 		return errNotInRAM

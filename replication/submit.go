@@ -56,8 +56,8 @@ func (v *Volume) submitHere(r *Request) {
 }
 
 // slow executes requests that read before they write, or that need more than one range, under the range
-// lock: unmaps, WRITE SAME, COMPARE AND WRITE (C1), ORWRITE, clones (C4) and changes of the state (C2). Of
-// writes it gets the atomic ones that cover blocks partly, and those that may be stray (Z1).
+// lock: unmaps, WRITE SAME, COMPARE AND WRITE (C1), ORWRITE, clones (C4) and changes of the state (C2). It also
+// gets atomic writes that cover blocks partly, and writes that may be stray (Z1).
 func (v *Volume) slow(r *Request) {
 	var err error
 	switch r.Op {
