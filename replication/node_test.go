@@ -198,6 +198,16 @@ func newBench(t testing.TB) *bench {
 			cut: map[NodeID]bool{}}}
 }
 
+// listeners counts the calls of listen.
+var listeners atomic.Uint32
+
+// listen listens at a host of the loopback that no other node has had. The peers of a stopped node go on dialling its
+// address. Nodes of all tests have the same numbers, and would take a stranger at that port for their peer.
+func listen() (net.Listener, error) {
+	n := listeners.Add(1)
+	return net.Listen("tcp", fmt.Sprintf("127.%d.%d.%d:0", 1+n>>16, n>>8&0xff, n&0xff))
+}
+
 type tcp struct {
 	b  *bench
 	me NodeID
@@ -269,7 +279,7 @@ func (b *bench) startWith(id NodeID, c lsfs.Config) *testNode {
 		b.memory[id] = m
 		b.mu.Unlock()
 		ln = m
-	} else if ln, err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
+	} else if ln, err = listen(); err != nil {
 		b.t.Fatal(err)
 	}
 	b.mu.Lock()

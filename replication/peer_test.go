@@ -78,7 +78,7 @@ func TestBitFlipsBetweenNodes(t *testing.T) {
 func TestNoCommonVersion(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
-	newer, err := net.Listen("tcp", "127.0.0.1:0")
+	newer, err := listen()
 	if err != nil {
 		t.Fatal(err)
 	}
