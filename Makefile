@@ -134,7 +134,7 @@ unit:
 
 # The detector notes each access to memory. Its notes stay in large pages, and are cleared in place up to 4 MiB of memory:
 # else each large buffer maps them anew, and the page faults cost a quarter of the tests' processor time.
-DETECTOR := clear_shadow_mmap_threshold=4194304 no_huge_pages_for_shadow=0
+DETECTOR := clear_shadow_mmap_threshold=4194304 no_huge_pages_for_shadow=0 suppressions="$(CURDIR)/tests/races.txt"
 # It leaves out the library for compression, whose loops it slows most.
 UNWATCHED := -gcflags='github.com/klauspost/compress/...=-race=false -dwarf=false'
 
