@@ -36,6 +36,14 @@ func (m *membership) vouched(term uint64) error {
 	return <-done // every doubt ends: by a grant, with the reign, or by a timeout
 }
 
+// tryVouched is vouched for callers that must not block. It returns errWouldBlock if other nodes have to confirm (R3).
+func (m *membership) tryVouched(uint64) error {
+	if !m.mayServe() {
+		return errWouldBlock
+	}
+	return nil
+}
+
 // confirm calls then(nil) once the other nodes have confirmed that this node still owned the volume, in
 // the given term, at the moment of the call (R3). The error is errElsewhere when the term has ended,
 // and ErrUnavailable when no answer comes in time.

@@ -12,7 +12,7 @@
 //	membership  this node's role, its lease, and proofs   orderedState  what hosts have reserved (C2)
 //	            that it still owns the volume (R3)        register      reads and changes the record
 //	writer      turns data of hosts into operations       snapshots     takes them, rolls back
-//	edit        changes parts of blocks                   mender        reads and repairs the owner's copy
+//	edit        changes a range by several operations     mender        reads and repairs the owner's copy
 //	activation  makes this node the owner (M3)            filling       the replica's side of a resync (rules Y)
 //	resync      the owner's side of a resync              fallbacks     keeps a copy's old content for a resync (Y2)
 //	comparison  compares the replicas (volume check)      sessions      counts dropped sessions of hosts (Z1)
@@ -22,8 +22,8 @@
 // write locks its range, gets the next sequence number (sequence.go), and is queued for the local log
 // and for the link to every replica; Kick sends and commits. When the local log and every replica that
 // counts (W4) have the write on stable storage, it retires (owner.go): its range is unlocked and the
-// request completes. A write that covers a block only in part locks first, and may follow other such
-// writes in flight (partial.go, edges.go).
+// request completes. A change that needs old content locks first (rewrite.go). If it is a write that
+// covers a block only in part, it may follow other such writes in flight (edges.go).
 //
 // A read checks the filter of ranges in flight, reads the caches, checks the filter again, and then the
 // lease. If all of that succeeds it is answered on the caller's goroutine, else it continues on a

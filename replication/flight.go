@@ -49,7 +49,7 @@ func (f *flight) count(bytes int) {
 // longBytes returns the bytes of a long write that can be postponed, and 0 for any other operation. A write that locks
 // its range first cannot be postponed. If it counted, such writes could keep the postponed ones waiting for ever.
 func (f *flight) longBytes(w *work) int {
-	if len(w.buf) < min(longBytes, f.flood.most) || w.ask == nil || w.hold.edges.count > 0 {
+	if len(w.buf) < min(longBytes, f.flood.most) || w.ask == nil || w.hold.work == nil {
 		return 0
 	}
 	return len(w.buf)

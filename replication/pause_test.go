@@ -295,7 +295,7 @@ func TestOneStandsStill(t *testing.T) {
 type lastChunk struct{ *frozen }
 
 func (c lastChunk) Write(b []byte) (int, error) {
-	if len(b) > quickBytes {
+	if len(b) > 64<<10 {
 		c.still.Store(true)
 	}
 	return c.frozen.Write(b)

@@ -33,6 +33,9 @@ type hold struct {
 	prev, next *hold
 }
 
+// bytes returns the length of the range.
+func (h *hold) bytes() int { return int(h.end-h.start) * blockSize }
+
 // conflicts returns true if the two must not be granted together.
 func (h *hold) conflicts(o *hold) bool {
 	return (h.exclusive || o.exclusive) && h.start < o.end && o.start < h.end ||

@@ -51,10 +51,10 @@ func (m *mender) fetch(off uint64, dst []byte) error {
 	}
 }
 
-// tryFetch reads bytes from RAM. It returns errNotInRAM if that would need a device.
+// tryFetch reads bytes from RAM. It returns errWouldBlock if that would need a device.
 func (m *mender) tryFetch(off uint64, dst []byte) error {
 	if c := m.of.localCopy(); c == nil || !c.TryRead(off, dst) {
-		return errNotInRAM
+		return errWouldBlock
 	}
 	return nil
 }

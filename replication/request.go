@@ -191,6 +191,12 @@ func (r *Request) span() uint64 {
 // blocks returns the range of blocks that r touches, half open.
 func (r *Request) blocks() (first, last vol.BlockNo) { return blockRange(r.Off, r.span()) }
 
+// blockBytes returns the length of these blocks.
+func (r *Request) blockBytes() int {
+	first, last := r.blocks()
+	return int(last-first) * blockSize
+}
+
 // badBlock is ErrMedium with the number of the block.
 type badBlock struct{ block vol.BlockNo }
 

@@ -46,18 +46,18 @@ func (v *Volume) submitHere(r *Request) {
 	case r.Op == OpRead && v.policy.asks(v.lease.Load()) && v.readWarm(r):
 	case r.Op == OpRead || r.Op == OpExtents:
 		v.node.spawn(func() { v.readSlow(r) })
-	case r.Op == OpWrite && (!r.Atomic || (r.Off|r.Len)%blockSize == 0) && !v.mayBeStray(r):
+	case (r.Op == OpWrite || r.Op == OpCompareAndWrite || r.Op == OpOrWrite) && r.blockBytes() <= partBytes,
+		r.Op == OpWrite && !v.mayBeStray(r):
 		v.writer.submit(r)
-	case v.quick(r):
 	default:
 		ownData(r)
 		v.node.spawn(func() { v.slow(r) })
 	}
 }
 
-// slow executes requests that read before they write, or that need more than one range, under the range
-// lock: unmaps, WRITE SAME, COMPARE AND WRITE (C1), ORWRITE, clones (C4) and changes of the state (C2). It also
-// gets atomic writes that cover blocks partly, and writes that may be stray (Z1).
+// slow executes requests that lock their ranges once, and wait for each of their operations: unmaps, WRITE SAME, clones
+// (C4) and changes of the state (C2). If they are longer than a part, it also gets COMPARE AND WRITE (C1), ORWRITE and
+// writes that may be stray (Z1).
 func (v *Volume) slow(r *Request) {
 	var err error
 	switch r.Op {

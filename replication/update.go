@@ -83,7 +83,8 @@ func newVolume(n *Node, rec Record) *Volume {
 	v.membership.begin(n, rec.Volume, &v.policy, v)
 	v.space = space{ctx: n.ctx, copy: &v.copy.replica, members: &v.policy.members, peers: &n.peers, works: &n.works,
 		refusals: &n.refusals}
-	v.writer = writer{node: n, works: &n.works, policy: &v.policy, space: &v.space, copy: &v.owner.mender, of: v}
+	v.writer = writer{node: n, works: &n.works, policy: &v.policy, space: &v.space, of: v,
+		stored: oldContent{v.owner.mender.fetch, v.vouched}, inRAM: oldContent{v.owner.mender.tryFetch, v.tryVouched}}
 	s := n.site(rec.Volume)
 	v.snapshots = snapshots{site: s, of: v, space: &v.space, works: &n.works}
 	v.register = register{site: s, control: n.cfg.Control, of: v, may: n.takesPart}

@@ -24,8 +24,10 @@ type writer struct {
 	works  *workPool
 	policy *policy
 	space  *space
-	copy   blockReader
 	of     sequencing
+
+	stored oldContent
+	inRAM  oldContent // fails with errWouldBlock in place of waiting
 }
 
 // workshop is what a writer needs of the node.
@@ -55,18 +57,17 @@ type sequencing interface {
 	enqueue(w *work) bool
 	// execute sequences an operation inside a locked range and returns when it has committed.
 	execute(w *work, h *hold) (vol.OpID, error)
-	// vouched returns nil if data read in the given term is current (R1, R3).
-	vouched(term uint64) error
+	mayBeStray(r *Request) bool
 }
 
 // submit is the write path: reduce, lock, sequence. It does not block, and a write of one part
-// allocates nothing.
+// allocates nothing. It also takes a COMPARE AND WRITE or ORWRITE of one part.
 func (x *writer) submit(r *Request) {
-	switch start, end := r.blocks(); {
-	case int(end-start)*blockSize <= partBytes:
+	switch {
+	case r.blockBytes() <= partBytes:
 		x.part(r.Off, r.Data, r, r, nil)
 		return
-	case r.Atomic && len(r.Data) > x.node.wholeMax():
+	case r.Atomic && r.blockBytes() > x.node.wholeMax():
 		endRequest(r, ErrNoSpace)
 		return
 	case r.Atomic: // one operation of the log, so it takes effect as a whole or not at all
@@ -146,17 +147,21 @@ func (p *parts) done(err error) {
 
 // part writes data that fits one operation, and completes r or calls then. ask is the request that the data is part of.
 func (x *writer) part(off uint64, data []byte, ask, r *Request, then func(error)) {
-	start, end := blockRange(off, uint64(len(data)))
-	size := int(end-start) * blockSize
-	w := x.works.get(size + blockSize)
+	n := min(uint64(len(data)), ask.span()) // half of the data of COMPARE AND WRITE is compared
+	h := hold{exclusive: true}
+	if h.start, h.end = blockRange(off, n); ask.Op == OpWrite {
+		h.edges = edgesOf(off, n)
+	}
+	w := x.works.get(h.bytes() + blockSize)
 	if w == nil {
 		x.endPart(r, then, ErrBusy)
 		return
 	}
 	w.ask, w.req, w.then = ask, r, then
-	if len(data) < size {
-		x.partial(w, off, data)
-	} else if err := x.makeWrite(w, start, data); err != nil {
+	if h.edges.count > 0 || ask.Op != OpWrite || x.of.mayBeStray(ask) {
+		w.hold = h
+		x.rewrite(w, off, data)
+	} else if err := x.makeWrite(w, h.start, data); err != nil {
 		x.refuse(w, err)
 	} else if !x.of.enqueue(w) {
 		x.refuse(w, errElsewhere)
@@ -196,7 +201,7 @@ func (x *writer) modify(r *Request) error {
 		return err
 	}
 	defer x.of.unlockRange(h)
-	e := edit{x, x.copy, h}
+	e := edit{x, &x.stored, h}
 	switch r.Op {
 	case OpWrite:
 		return e.overlay(r.Off, r.Data, r.Atomic)
@@ -205,8 +210,7 @@ func (x *writer) modify(r *Request) error {
 	case OpWriteSame:
 		return e.writeSame(r)
 	case OpCompareAndWrite, OpOrWrite:
-		size := int(last-first) * blockSize
-		return e.merge(r, r.Atomic || r.Op == OpCompareAndWrite && size <= x.node.wholeMax())
+		return e.merge(r, r.Op == OpCompareAndWrite && h.bytes() <= x.node.wholeMax())
 	}
 	panic("REQUEST: no such operation") // valid has checked the operation
 }
@@ -225,7 +229,7 @@ func (x *writer) write(h *hold, start vol.BlockNo, data []byte, whole bool) erro
 		if w == nil {
 			return ErrBusy
 		}
-		w.op.Warm = len(part) <= quickBytes
+		w.op.Warm = len(part) <= warmBytes
 		if err := x.makeWrite(w, start, part); err != nil {
 			x.node.unpin(w)
 			x.works.put(w)
@@ -253,8 +257,6 @@ func (x *writer) clear(h *hold, start vol.BlockNo, count uint32) error {
 	_, err := x.of.execute(w, h)
 	return err
 }
-
-func (x *writer) vouched(term uint64) error { return x.of.vouched(term) }
 
 // reduce turns data, whole blocks, into w's operation. Zero blocks need no data, blocks that the pool
 // has become references (pinned), and the others are compressed into w.buf. After that w does not refer

@@ -45,6 +45,8 @@ func TestPartialWritesInFlight(t *testing.T) {
 	journal := []Request{write(1, 2), write(3, 1), write(4, 7), write(11, 22), write(33, 7), write(40, 1)}
 	same := write(0, 1)
 	same.Data = old[:sectorSize]
+	whole := write(3, 2)
+	whole.Atomic = true
 	lock := Request{Op: OpCompareAndWrite, Off: 4 * sectorSize, Len: sectorSize,
 		Data: slices.Concat(old[4*sectorSize:][:sectorSize], pattern(2, sectorSize))}
 	for _, c := range []struct {
@@ -63,6 +65,7 @@ func TestPartialWritesInFlight(t *testing.T) {
 		{"a block in between", nil, []Request{write(1, 22), write(2, 20)}, 1},
 		{"behind a whole block", nil, []Request{write(0, 8), write(1, 1)}, 1},
 		{"behind a reference", nil, []Request{same, write(1, 1)}, 1},
+		{"an atomic write", nil, []Request{write(1, 1), whole, write(6, 1)}, 2},
 		{"COMPARE AND WRITE", nil, []Request{write(1, 1), lock, write(2, 1)}, 1},
 		{"a full pool", func(p Pool) Pool { return tightPool{p} }, journal[:2], 1},
 	} {
@@ -194,13 +197,27 @@ func TestPartialWithoutRoom(t *testing.T) {
 	}
 }
 
-// A partial write cannot be postponed, so it must not keep the postponed ones waiting (L7).
-func TestPartialIsNoFlood(t *testing.T) {
-	f, w := flight{flood: &flood{most: floodBytes}}, &work{buf: make([]byte, longBytes), ask: &Request{}}
-	whole := f.longBytes(w)
-	if w.hold.edges = edgesOf(sectorSize, longBytes); whole != longBytes || f.longBytes(w) != 0 {
-		t.Errorf("whole blocks count as %d bytes, and others as %d", whole, f.longBytes(w))
-	}
+// A rewrite cannot be postponed, so it must not keep the postponed writes waiting (L7).
+func TestRewriteIsNoFlood(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBench(t)
+		b.inVirtualTime()
+		disks, start, _ := b.onDisks(2)
+		a, _ := b.pairBy(start, 1<<20)
+		defer b.stopAll()
+		release := disks[2].Hold(devicetest.Write)
+		var hosts sync.WaitGroup
+		for i, r := range []Request{{Op: OpWrite, Off: sectorSize}, {Op: OpOrWrite}, {Op: OpWrite}} {
+			r.Off, r.Len, r.Data = r.Off+uint64(i)*2*longBytes, longBytes, pattern(uint64(i), longBytes)
+			hosts.Go(func() { a.serve(t, r) })
+		}
+		synctest.Wait()
+		if n, long := a.Volume(1).Status().InFlight, a.works.flood.bytes.Load(); n != 3 || long != longBytes {
+			t.Errorf("%d operations in flight count as %d bytes", n, long)
+		}
+		release()
+		hosts.Wait()
+	})
 }
 
 func TestDivide(t *testing.T) {
