@@ -47,19 +47,36 @@ func (f *forgery) make(older, younger SnapshotCopy) error {
 	if err := f.begin(f.s.v.id); err != nil {
 		return err
 	}
-	if f.live {
-		// Operations that the base has from the stream must be in our own copy before we read its versions.
-		if err := f.s.stored(); err != nil {
-			return err
-		}
-	}
-	if d, err = f.fromVolume(); err != nil {
+	if d, err = f.fromBaseVolume(); err != nil {
 		return err
 	}
-	if f.byBlocks() {
+	return f.fill(&d)
+}
+
+// fromBaseVolume returns the difference from the volume as it was when the replica took it for the base.
+func (f *forgery) fromBaseVolume() (difference, error) {
+	s := f.s
+	if !f.live {
+		return f.fromVolume()
+	}
+	// Before we read the versions of our own copy, it must have the operations that the base has from the stream. It
+	// must also have its size: after a rollback it is smaller for a while, and names no chunk behind its end (C7).
+	if err := s.stored(); err != nil {
+		return difference{}, err
+	}
+	if err := s.v.regrow(s.ctx, f.c); err != nil {
+		return difference{}, err
+	}
+	d, err := f.fromVolume()
+	if err == nil && f.byBlocks() {
 		f.narrowByVolume(&d)
 	}
-	return f.fill(&d)
+	s.v.mu.Lock()
+	defer s.v.mu.Unlock()
+	if s.v.owner.rolledBack > f.had { // the copy may have become smaller meanwhile
+		d = difference{chunks: adjacent(int((f.x.Blocks() + wire.ChunkBlocks - 1) / wire.ChunkBlocks))}
+	}
+	return d, err
 }
 
 // narrowByVolume is narrowByMaps for the volume, which moves on. Our map tells what the base has only in chunks that

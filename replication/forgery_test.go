@@ -5,10 +5,14 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/twinsan/twinsan/lsfs"
+	"github.com/twinsan/twinsan/replication/wire"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -144,4 +148,126 @@ func TestForgeryWhileChangedBack(t *testing.T) {
 		t.Fatal("no maps were compared")
 	}
 	sameSnapshots(t, map[vol.ID]image{10: kept}, nodes[1], nodes[2])
+}
+
+// shrinkingCopy has one chunk for a second after a rollback, like a copy whose snapshot is smaller than the volume.
+type shrinkingCopy struct {
+	Copy
+	small *atomic.Bool
+}
+
+func (c shrinkingCopy) Blocks() uint64 {
+	if c.small.Load() {
+		return wire.ChunkBlocks
+	}
+	return c.Copy.Blocks()
+}
+
+func (c shrinkingCopy) Resize(context.Context, uint64) error {
+	time.Sleep(time.Second) // virtual
+	c.small.Store(false)
+	return nil
+}
+
+func (c shrinkingCopy) ChangedChunks(ctx context.Context, since vol.Seq) ([]uint32, error) {
+	chunks, err := c.Copy.ChangedChunks(ctx, since)
+	return union(chunks, nil, c.Blocks()), err
+}
+
+// steppingPool tells of the steps of a resync, and has its copy shrink at a rollback.
+type steppingPool struct {
+	Pool
+	step  func(name string)
+	small *atomic.Bool
+}
+
+func (p steppingPool) Append(op *lsfs.Op) {
+	if op.Kind == lsfs.OpRollback {
+		p.small.Store(true)
+	}
+	p.Pool.Append(op)
+}
+
+func (p steppingPool) ForgeSnapshot(ctx context.Context, id, of, base vol.ID, blocks uint64) error {
+	defer p.step(fmt.Sprint("snapshot ", id, " begins"))
+	return p.Pool.ForgeSnapshot(ctx, id, of, base, blocks)
+}
+
+func (p steppingPool) ChangedRanges(ctx context.Context, from, to vol.ID, start vol.BlockNo,
+	dst []lsfs.Extent) ([]lsfs.Extent, vol.BlockNo, error) {
+	p.step("maps are compared")
+	return p.Pool.ChangedRanges(ctx, from, to, start, dst)
+}
+
+// TestForgeryWhileRolledBack (Y7, C7): the volume is rolled back while it is the base of a missed snapshot. For a while
+// the owner's copy is too small to name all chunks that have changed.
+func TestForgeryWhileRolledBack(t *testing.T) {
+	const size = 4 * chunkBytes
+	for _, moment := range []string{"resync-started", "snapshot 11 begins", "maps are compared"} {
+		t.Run(moment, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := newBench(t)
+				b.inVirtualTime()
+				var small [3]atomic.Bool
+				var due atomic.Pointer[func()]
+				step := func(name string) {
+					if f := due.Load(); name == moment && f != nil && due.CompareAndSwap(f, nil) {
+						(*f)()
+					}
+				}
+				b.told = func(_ NodeID, code, _ string) { step(code) }
+				b.wrap = func(id NodeID, p Pool) Pool {
+					return wrappedPool{steppingPool{p, step, &small[id]}, func(c Copy) Copy {
+						if id == 1 {
+							return shrinkingCopy{c, &small[id]}
+						}
+						return c
+					}}
+				}
+				_, start, _ := b.onDisks(2)
+				a, c := b.pairBy(start, size)
+				defer b.stopAll()
+				a.SendSparse()
+				v := a.Volume(1)
+				take := func(id vol.ID) {
+					if err := v.TakeSnapshot(t.Context(), id); err != nil {
+						t.Fatal(err)
+					}
+				}
+				take(10)
+				want := make(image, size/blockSize)
+				for off := uint64(0); off < size; off += chunkBytes {
+					a.write(t, off, pattern(off, blockSize))
+					want.write(off, pattern(off, blockSize))
+				}
+				b.stop(2, c)
+				b.inSync(1)
+				take(11)
+				if moment != "resync-started" { // there the copying of a chunk would wait for the rollback
+					a.write(t, size-blockSize, pattern(1, blockSize))
+				}
+
+				var admin sync.WaitGroup
+				due.Store(new(func() {
+					admin.Go(func() {
+						if err := v.RollBack(t.Context(), 10); err != nil {
+							t.Error(err)
+						}
+					})
+					time.Sleep(100 * time.Millisecond) // both copies have the rollback then
+					for _, n := range b.nodes {        // the volume is the only base that is left
+						if err := n.pool.DeleteSnapshot(t.Context(), 10); err != nil {
+							t.Error(err)
+						}
+					}
+				}))
+				c = start(2)
+				b.inSync(1, 2)
+				if admin.Wait(); due.Load() != nil {
+					t.Fatal("the moment has not come")
+				}
+				sameSnapshots(t, map[vol.ID]image{11: want}, a, c)
+			})
+		})
+	}
 }

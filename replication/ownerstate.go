@@ -15,17 +15,18 @@ import (
 type ownerState struct {
 	endActivation context.CancelFunc // nil: none runs
 
-	spareAt   Instant  // earliest next attempt to give the volume away because our devices are slow
-	opened    vol.Seq  // the newest EPOCH operation
-	loose     vol.Seq  // newest relaxed operation
-	firm      vol.OpID // newest operation that is durable, with all before it, on every replica that counts
-	noted     vol.OpID // value of firm at the last call of keeps, for the record
-	flight    flight
-	awaits    *link.Link // a goroutine waits there for the turn of the postponed writes; nil: none does
-	retiredAt Instant    // time of the newest retirement, or of the newest tick with nothing in flight
-	refused   []*work    // collected while mu is held: their ranges are locked and they must not be sequenced
-	followers []*follower
-	loans     loans
+	spareAt    Instant  // earliest next attempt to give the volume away because our devices are slow
+	opened     vol.Seq  // the newest EPOCH operation
+	rolledBack vol.Seq  // the newest rollback
+	loose      vol.Seq  // newest relaxed operation
+	firm       vol.OpID // newest operation that is durable, with all before it, on every replica that counts
+	noted      vol.OpID // value of firm at the last call of keeps, for the record
+	flight     flight
+	awaits     *link.Link // a goroutine waits there for the turn of the postponed writes; nil: none does
+	retiredAt  Instant    // time of the newest retirement, or of the newest tick with nothing in flight
+	refused    []*work    // collected while mu is held: their ranges are locked and they must not be sequenced
+	followers  []*follower
+	loans      loans
 
 	// One write and one read per tick are measured, so that resyncs give way to initiators.
 	sample struct {

@@ -238,8 +238,11 @@ func (v *Volume) sequence(w *work) {
 		v.owner.loose = v.next
 	}
 	w.op.Sole = changes(&w.op) && v.owner.sole(v.g)
-	if w.op.Kind == lsfs.OpState {
+	switch w.op.Kind {
+	case lsfs.OpState:
 		nameState(&w.op)
+	case lsfs.OpRollback:
+		v.owner.rolledBack = v.next
 	}
 	if v.owner.sample.write && (w.req != nil || w.ask != nil) {
 		v.owner.sample.write, v.owner.sample.seq, v.owner.sample.at = false, v.next, v.node.now()
