@@ -20,6 +20,7 @@ type conditions struct {
 	busy    bool          // some hosts have many commands in flight
 	apart   bool          // the two networks of a node heal one after the other
 	wavers  *random       // volumes are rolled back often, to smaller snapshots too; nil: they are not
+	meddles *random       // the administrator acts in the middle of resyncs (meddle.go); nil: only by chance
 	catchUp time.Duration // how much later a node hears of records after it was cut off or stood still
 
 	merciless bool          // faults go on while a replaced disk is filled (replaced.go)
@@ -170,6 +171,7 @@ func (w *world) grow() {
 		case <-w.stop:
 			return
 		}
+		w.awaitStep(w.opt.Length / 8)
 		w.hosts.enter() // not while it is rolled back
 		c := w.court
 		c.mu.Lock()

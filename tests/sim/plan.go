@@ -132,6 +132,10 @@ func draw(opt Options) plan {
 	if opt.Only == nil && !opt.Plain && !opt.Hard {
 		p.waver(newRandom(seed, 17))
 	}
+	if r := newRandom(seed, 34); opt.Only == nil && !opt.Plain && deterministic &&
+		(p.wavers != nil || p.snapshots && r.chance(0.5)) {
+		p.meddles = r
+	}
 	p.groups = p.snapshots && !p.rollbacks && p.first == 2 && p.ram == [birthsMax + 1]bool{} && snaps.chance(0.5)
 	p.births = p.snapshots && !opt.Plain && newRandom(seed, 12).chance(0.5)
 	p.delay = pick(50*time.Microsecond, 300*time.Microsecond, 3*time.Millisecond)

@@ -148,6 +148,7 @@ func (s *store) AbandonSnapshot(ctx context.Context, id vol.ID) error {
 }
 
 func (s *store) SealSnapshot(ctx context.Context, id vol.ID, point vol.OpID) error {
+	s.meddle()
 	return s.do(ctx, func(d *disk) error {
 		x := d.snaps[id]
 		if x == nil || !x.forged {
@@ -163,6 +164,7 @@ func (s *store) SealSnapshot(ctx context.Context, id vol.ID, point vol.OpID) err
 func (s *store) ChangedRanges(_ context.Context, from, to vol.ID, start vol.BlockNo,
 	dst []lsfs.Extent) ([]lsfs.Extent, vol.BlockNo, error) {
 	s.look()
+	s.meddle()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	dst = dst[:0]
@@ -188,6 +190,8 @@ func (s *store) ChangedRanges(_ context.Context, from, to vol.ID, start vol.Bloc
 }
 
 func (s *store) ForgeSnapshot(ctx context.Context, id, of, base vol.ID, blocks uint64) error {
+	s.meddle()
+	defer s.meddle()
 	return s.do(ctx, func(d *disk) error {
 		from := d.volumes[of]
 		if base != 0 && base != of {
@@ -249,6 +253,7 @@ func (w *world) keep() {
 		}
 		select {
 		case <-time.After(min(r.exp(mean), 4*mean)):
+		case <-w.step:
 		case <-heals: // soon after the last fault nothing is pending
 		case <-w.stop:
 			return

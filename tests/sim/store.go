@@ -511,6 +511,7 @@ func (c *localCopy) EmptyChunks(_ context.Context, chunks []uint32) (empty []uin
 		return nil
 	})
 	c.s.look() // after it: the answer gets old
+	c.s.meddle()
 	return empty, err
 }
 
@@ -546,6 +547,8 @@ func (c *localCopy) SetMeta(ctx context.Context, m lsfs.Meta) error {
 
 func (c *localCopy) ChangedChunks(_ context.Context, since vol.Seq) (list []uint32, err error) {
 	c.s.look()
+	c.s.meddle()
+	defer c.s.meddle()
 	err = c.with(func(v *diskVolume) error {
 		for k, s := range v.versions {
 			if s > since && (vol.BlockNo(k)*wire.ChunkBlocks >= lsfs.AnnexStart ||

@@ -56,6 +56,7 @@ type world struct {
 
 	small    [birthsMax + 1]atomic.Bool // by volume: it has not grown yet
 	turn     chan struct{}              // a volume has begun another epoch
+	step     chan struct{}              // a store waits in a step of a resync, for the administrator
 	leapt    [maxNodes + 1]atomic.Int64 // nanoseconds by which clocks have leapt
 	violated func(err string)           // told of the first violation, or nil
 	levels   chan vol.ID                // a copy that counts is being made equal (M3)
@@ -139,6 +140,7 @@ func newWorld(opt Options) *world {
 		clientRandom: newRandom(seed, 5), checkRandom: newRandom(seed, 6), bookRandom: newRandom(seed, 22),
 		fullRandom: newRandom(seed, 24),
 		stop:       make(chan struct{}), healing: make(chan struct{}), turn: make(chan struct{}, 1),
+		step:   make(chan struct{}),
 		levels: make(chan vol.ID, 1), named: map[operation]uint64{},
 		opened: map[operation]uint64{}, frozen: map[frozen]uint64{}, links: map[uint64]uint64{},
 		texts: texts{known: map[dedup.Fingerprint]*text{}}, hosts: newQuiet(),
