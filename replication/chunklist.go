@@ -127,9 +127,14 @@ func replaced(chunks []uint32, blocks uint64) bool {
 // its annex. The range is empty for a chunk beyond either.
 func chunkRange(chunk uint32, blocks uint64) (start, end vol.BlockNo) {
 	start = vol.BlockNo(chunk) * wire.ChunkBlocks
-	end = vol.BlockNo(blocks)
+	return start, start + blocksWithin(start, wire.ChunkBlocks, blocks)
+}
+
+// blocksWithin returns how many of count blocks from start on lie in a copy of the given size, or in its annex.
+func blocksWithin(start, count vol.BlockNo, size uint64) vol.BlockNo {
+	end := vol.BlockNo(size)
 	if start >= lsfs.AnnexStart {
 		end = lsfs.AnnexStart + lsfs.AnnexBlocks
 	}
-	return start, max(start, min(start+wire.ChunkBlocks, end))
+	return min(count, max(start, end)-start)
 }

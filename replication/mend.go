@@ -101,15 +101,16 @@ func (m *mender) refill(start vol.BlockNo) (from NodeID, err error) {
 	if c == nil {
 		return 0, link.ErrAbsent
 	}
-	h := &hold{start: start, end: min(start+leafBlocks, vol.BlockNo(c.Blocks()))}
+	h := &hold{start: start, end: start + leafBlocks}
 	if err := m.of.lock(h, nil, nil); err != nil {
 		return 0, err
 	}
 	defer m.of.unlockRange(h)
-	if err := c.Fingerprints(ctx, start, make([]dedup.Fingerprint, h.end-start)); !damaged(err) {
+	count := blocksWithin(start, leafBlocks, c.Blocks()) // under the lock, where no rollback makes the copy smaller
+	if err := c.Fingerprints(ctx, start, make([]dedup.Fingerprint, count)); !damaged(err) {
 		return 0, err
 	}
-	blocks := make([]dedup.Block, h.end-start)
+	blocks := make([]dedup.Block, count)
 	if from, err = m.blocksElsewhere(ctx, start, blocks, make([]byte, len(blocks)*blockSize)); err != nil {
 		return 0, err
 	}

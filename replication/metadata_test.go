@@ -210,6 +210,38 @@ func TestMapGone(t *testing.T) {
 	}
 }
 
+// TestAnnexMapGone: the owner cannot read the page of the map that leads to the copy of a token. That is repaired like a
+// page of the volume.
+func TestAnnexMapGone(t *testing.T) {
+	t.Parallel()
+	const size = 8 << 20 // several pages, so that parity does not help
+	b, disks, start, a, c := diskPair(t, size)
+	want := pattern(1, size)
+	a.write(t, 0, want)
+	a.serve(t, Request{Op: OpClone, Off: AnnexOff, Len: size, Source: 1})
+	a.serve(t, Request{Op: OpUnmap, Len: size})
+	b.stop(2, c)
+	b.inSync(1)
+	if damageMaps(disks[2]) == 0 {
+		t.Fatal("no page was damaged")
+	}
+	c = start(2)
+	b.inSync(1, 2)
+	a.moveTo(t, 2)
+	eventually(t, "node 2 serves", func() bool { return c.Volume(1).Status().Serving })
+	own := make([]byte, size)
+	if err := c.store.Volume(1).Read(t.Context(), AnnexOff, own); !damaged(err) {
+		t.Fatalf("node 2 can read all by itself: %v", err)
+	}
+	if !bytes.Equal(c.read(t, AnnexOff, size), want) {
+		t.Error("a host reads other content")
+	}
+	eventually(t, "node 2 has all again", func() bool { return c.store.Volume(1).Read(t.Context(), AnnexOff, own) == nil })
+	if !bytes.Equal(own, want) {
+		t.Error("node 2 has other content")
+	}
+}
+
 // TestMapGoneElsewhere: while a replica is filled, a host's write needs a page that the replica cannot read, in a place
 // that the resync does not compare. The replica counts when it has all other blocks of that page, too.
 func TestMapGoneElsewhere(t *testing.T) {

@@ -2,8 +2,8 @@ package sim
 
 import "time"
 
-// A resync takes milliseconds here, and the administrator acts every few seconds. So by chance the two would hardly ever
-// meet between two steps of a resync, although real ones take hours.
+// A resync takes milliseconds here, and the administrator acts every few seconds. So by chance the two would hardly
+// ever meet between two steps of a resync, although real ones take hours.
 
 // meddle is called where a store reads versions, compares maps or forges a snapshot. Sometimes it has the administrator
 // act now: a snapshot is taken or deleted, a volume grows or is rolled back. The store takes its time meanwhile.
