@@ -135,6 +135,8 @@ type bench struct {
 	told    func(id NodeID, code, text string) // is called with each event, or nil
 	// wire is put on each connection that a node dials, or nil.
 	wire func(from NodeID, c net.Conn) net.Conn
+	// failed is called when the store of a node has failed; nil: that fails the test.
+	failed func(n *testNode, err error)
 	// refused is called before a node hears that it cannot reach another one, or nil.
 	refused func(from, to NodeID)
 	// memory are the listeners of nodes that talk inside of the process; nil: by TCP.
@@ -266,13 +268,24 @@ func (b *bench) startOn(id NodeID, path string, format bool) *testNode {
 // startWith starts a node on a pool that is formatted.
 func (b *bench) startWith(id NodeID, c lsfs.Config) *testNode {
 	b.t.Helper()
-	c.Key, c.L1Bytes, c.MetadataBytes, c.IndexBytes, c.Logger = b.key, 16<<20, 32<<20, 4<<20,
-		slog.New(slog.DiscardHandler)
-	store, err := lsfs.Open(b.t.Context(), c)
+	store, err := b.openStore(c)
 	if err != nil {
 		b.t.Fatal(err)
 	}
+	return b.startOver(id, store)
+}
+
+func (b *bench) openStore(c lsfs.Config) (*lsfs.Store, error) {
+	c.Key, c.L1Bytes, c.MetadataBytes, c.IndexBytes, c.Logger = b.key, 16<<20, 32<<20, 4<<20,
+		slog.New(slog.DiscardHandler)
+	return lsfs.Open(b.t.Context(), c)
+}
+
+// startOver starts a node on a store that is open.
+func (b *bench) startOver(id NodeID, store *lsfs.Store) *testNode {
+	b.t.Helper()
 	var ln net.Listener
+	var err error
 	if b.memory != nil {
 		m := &memoryListener{make(chan net.Conn), make(chan struct{})}
 		b.mu.Lock()
@@ -315,7 +328,13 @@ func (b *bench) startWith(id NodeID, c lsfs.Config) *testNode {
 			default:
 			}
 		},
-		Fatal:    func(err error) { b.t.Errorf("node %d: store failed: %v", id, err) },
+		Fatal: func(err error) {
+			if b.failed == nil {
+				b.t.Errorf("node %d: store failed: %v", id, err)
+			} else {
+				b.failed(n, err)
+			}
+		},
 		Notebook: b.books[id],
 	})
 	changed := make(chan struct{}, 1)
@@ -432,7 +451,7 @@ func (b *bench) stop(id NodeID, n *testNode) {
 	close(n.quit)
 	n.Close()
 	n.done.Wait()
-	if err := n.store.Close(); err != nil {
+	if err := n.store.Close(); err != nil && b.failed == nil {
 		b.t.Error(err)
 	}
 }
