@@ -156,7 +156,7 @@ func (c core) entriesAt(i uint64, f func(page []byte, next uint64)) (next uint64
 		if err = c.pg.Fault(missing, false); err != nil {
 			c.mu.RLock()
 			leaf, _ := c.pg.MissingLeaf(c.identities, pages.EntryShift, i)
-			if next = pages.NextSpan(i, pages.EntryShift); uint64(c.nextBID) <= next {
+			if next = c.pg.Behind(c.identities, pages.EntryShift, i, missing); uint64(c.nextBID) <= next {
 				next = lastSlot
 			}
 			c.mu.RUnlock()

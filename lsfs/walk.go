@@ -167,9 +167,10 @@ func (w *leafWalk) step(ctx context.Context, v *Volume, k int, i uint64) (next u
 		}
 		leaf, missing, span, _ := s.pg.LeafOf(t, i)
 		if missing != 0 {
+			next = s.pg.Behind(t, pages.WordShift, i, missing)
 			s.mu.RUnlock()
 			if err := s.pg.Fault(missing, false); err != nil {
-				return pages.NextSpan(i, pages.WordShift), lost(err)
+				return next, lost(err)
 			}
 			continue
 		}

@@ -88,6 +88,19 @@ func (pg *Pager) LeafAt(t Tree, shift uint, i uint64) (leaf, missing uint32, spa
 	return id, 0, shift, shared || pg.page(id).parents > 1
 }
 
+// Behind returns the first index behind those that a page on the path to index i leads to: a walk that cannot read
+// the page goes on there. If the page is not on that path any more, it returns the index behind the leaf of i.
+func (pg *Pager) Behind(t Tree, shift uint, i uint64, page uint32) uint64 {
+	id, span := t.Top, shift+9*uint(t.Height-1)
+	for ; id != 0 && span > shift && id != page && pg.Data(id) != nil; span -= 9 {
+		id = uint32(format.Word(pg.Data(id), int(i>>(span-9))&(format.WordsPerPage-1)))
+	}
+	if id != page {
+		span = shift
+	}
+	return NextSpan(i, span)
+}
+
 // MissingLeaf returns the leaf of index i and the leaf's first index, for a caller that found the pages above
 // resident, but not the leaf. If the tree is a single leaf and does not reach index i, MissingLeaf returns that leaf,
 // which will get pages above it.
