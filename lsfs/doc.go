@@ -62,7 +62,7 @@
 //	tenant.go lost.go            what package disks asks when the list of devices changes; devices that were given up
 //	startroom.go                 the free segments that a start needs
 //	resolve.go spots.go          from blocks of a volume to their places: for a read; for a tour
-//	volumes.go snapshot.go read.go repair.go extents.go pin.go devices.go  what callers see
+//	volumes.go snapshot.go read.go versions.go repair.go extents.go pin.go devices.go  what callers see
 //
 // # Rooms above the core
 //

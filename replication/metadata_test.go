@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
@@ -240,6 +241,51 @@ func TestAnnexMapGone(t *testing.T) {
 	if !bytes.Equal(own, want) {
 		t.Error("node 2 has other content")
 	}
+}
+
+// TestVersionsGone (Y1): a node cannot read the page that says which chunks have changed. Whether it is the replica or
+// the owner, the resync compares these chunks.
+func TestVersionsGone(t *testing.T) {
+	t.Parallel()
+	for _, bad := range []NodeID{1, 2} {
+		const size = 8 << 20
+		b, disks, start, a, c := diskPair(t, size)
+		for i := range uint64(size / chunkBytes) {
+			a.write(t, i*chunkBytes, pattern(i, blockSize))
+		}
+		b.stop(2, c)
+		b.inSync(1)
+		a.write(t, 0, pattern(9, blockSize))
+		b.stop(1, a)
+		if damageVersions(disks[bad]) == 0 {
+			t.Fatal("no page was damaged")
+		}
+		n, _ := start(bad), start(3-bad)
+		b.inSync(1, 2)
+		if b.equal(); n.store.Stats().ChecksumErrors == 0 {
+			t.Errorf("node %d has not met the damage", bad)
+		}
+		b.stopAll()
+	}
+}
+
+// damageVersions damages the pages of versions that have a row of operations in their chunks 1 to 7, and the headers
+// of their commits, which parity needs. It counts the pages.
+func damageVersions(d *devicetest.Disk) (n int) {
+	page, header := make([]byte, blockSize), int64(0)
+	for off := int64(1 << 20); off < d.Size(); off += blockSize {
+		d.Peek(page, off)
+		if bytes.HasPrefix(page, []byte("TWCOMMIT")) {
+			header = off
+		}
+		word := func(i int) uint64 { return binary.LittleEndian.Uint64(page[8*i:]) }
+		if word(1) > 0 && word(7) == word(1)+6 && dedup.IsZero(page[64:]) {
+			n++
+			d.Overwrite(off, pattern(0, 64))
+			d.Overwrite(header+blockSize-64, pattern(1, 64))
+		}
+	}
+	return n
 }
 
 // TestMapGoneElsewhere: while a replica is filled, a host's write needs a page that the replica cannot read, in a place

@@ -437,7 +437,7 @@ func failWith(op *lsfs.Op, err error) {
 // stop ends a node as a dying process does: its listener is gone.
 func (b *bench) stop(id NodeID, n *testNode) {
 	b.mu.Lock()
-	if b.nodes[id] != n {
+	if n == nil || b.nodes[id] != n {
 		b.mu.Unlock()
 		return
 	}
