@@ -55,7 +55,6 @@ type follower struct {
 	refs    vol.Seq    // newest operation with references that was sent to a mirror
 	opBytes int        // mirror: moving average of the contents of its operations
 	resyncs int32      // mirror: resyncs that ran on this node when it was sent its newest operation
-	owed    int        // its requests for contents that are still being read here
 	seen    vol.Seq    // value of acked at since, to see the progress of a mirror
 	since   Instant
 }

@@ -423,45 +423,6 @@ func standbysDiskStalls(t *testing.T, cut bool) {
 	}
 }
 
-// forgetful is a pool that finds no block by its fingerprint, as after a start.
-type forgetful struct{ Pool }
-
-func (p forgetful) Pin(*dedup.Fingerprint) (lsfs.BID, bool) { return 0, false }
-
-// hanging is a pool whose disk hangs when the first block is read by its fingerprint.
-type hanging struct {
-	Pool
-	once *sync.Once
-	d    time.Duration
-}
-
-func (p hanging) ReadFingerprint(ctx context.Context, fp *dedup.Fingerprint, buf []byte) (dedup.Block, error) {
-	p.once.Do(func() { time.Sleep(p.d) })
-	return p.Pool.ReadFingerprint(ctx, fp, buf)
-}
-
-// TestOwnDiskKeepsContent (M1): a replica asks for a block that it does not have, and the owner's disk
-// hangs when that is read. The replica makes no progress, for which it cannot be blamed.
-func TestOwnDiskKeepsContent(t *testing.T) {
-	t.Parallel()
-	b := newBench(t)
-	b.timing = quick
-	b.wrap = func(id NodeID, p Pool) Pool {
-		if id == 2 {
-			return forgetful{p}
-		}
-		return hanging{p, new(sync.Once), 2 * b.timing.Stall}
-	}
-	a, _ := b.pair(4 << 20)
-	a.write(t, 0, pattern(1, 4096))
-	eventually(t, "the owner looks for duplicates", a.Volume(1).policy.shares)
-	epoch := b.record().Epoch
-	a.write(t, 1<<20, pattern(1, 4096))
-	if r := b.record(); r.Epoch != epoch {
-		t.Errorf("in sync are %v", r.InSync)
-	}
-}
-
 // unreadCopy cannot be looked into until the end.
 type unreadCopy struct {
 	Copy

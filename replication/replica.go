@@ -239,49 +239,6 @@ func (v *Volume) dropBlocked() {
 	v.copy.blocked = v.copy.blocked[:0]
 }
 
-// sendContent reads blocks that a replica lacks from our pool and sends them.
-func (v *Volume) sendContent(l *link.Link, h wire.Header, index []uint32) {
-	n := v.node
-	v.mu.Lock()
-	var fps []dedup.Fingerprint
-	for i := range v.owner.flight.len() {
-		if w := v.owner.flight.at(i); w.op.ID.Seq == vol.Seq(h.Seq) {
-			for _, k := range index {
-				if int(k) < len(w.op.Blocks) {
-					fps = append(fps, w.op.Blocks[k].Fingerprint)
-				}
-			}
-			break
-		}
-	}
-	f := v.owner.follower(l.Peer)
-	if f == nil || len(fps) != len(index) {
-		v.mu.Unlock()
-		return // not the owner any more: as long as the replica counts, the operation stays in flight
-	}
-	f.owed++
-	v.mu.Unlock()
-	defer func() {
-		v.mu.Lock()
-		f.owed--
-		v.mu.Unlock()
-	}()
-	buf := make([]byte, len(fps)*blockSize)
-	blocks := make([]dedup.Block, len(fps))
-	for i := range fps {
-		b, err := n.pool.ReadFingerprint(n.ctx, &fps[i], buf[i*blockSize:(i+1)*blockSize])
-		if err != nil {
-			// The block is pinned or stored here, so this is damage. The replica will be struck for
-			// lack of progress; the read path repairs or reports the block.
-			v.log.Error("cannot read a block that a replica needs", "err", err)
-			return
-		}
-		blocks[i] = b
-	}
-	l.Queue(wire.AppendContent(l.Begin(), h, index, blocks))
-	l.Send()
-}
-
 // lockBoth locks the mutexes of two volumes in the order of their ids; unlockBoth unlocks them. The
 // second may be nil or the same as the first.
 func lockBoth(a, b *Volume) {

@@ -73,9 +73,8 @@ func (x *writer) compose(w *work, off uint64, data []byte, old *oldContent) (err
 // passesEdges returns true if later writes may build on the edges of w before it has committed (W7). Journals of
 // databases and file systems send writes in a row, and each begins in the block in which the one before ends.
 //
-// If the store refuses an atomic write, no later one may bring a part of it. A replica may ask for a block that w
-// refers to, so no later write may free it. And in a full pool two writes would both count on the room of the block
-// that they replace.
+// If the store refuses an atomic write, no later one may bring a part of it. And in a full pool two writes would
+// both count on the room of the block that they replace.
 func (x *writer) passesEdges(w *work) bool {
-	return w.hold.edges.count > 0 && !w.ask.Atomic && !w.hasRefs() && x.space.ample(x.node.freeRoom())
+	return w.hold.edges.count > 0 && !w.ask.Atomic && x.space.ample(x.node.freeRoom())
 }

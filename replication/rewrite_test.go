@@ -64,7 +64,7 @@ func TestPartialWritesInFlight(t *testing.T) {
 		{"over an earlier write", nil, []Request{write(9, 1), write(1, 22), write(10, 1)}, 1},
 		{"a block in between", nil, []Request{write(1, 22), write(2, 20)}, 1},
 		{"behind a whole block", nil, []Request{write(0, 8), write(1, 1)}, 1},
-		{"behind a reference", nil, []Request{same, write(1, 1)}, 1},
+		{"behind a reference", nil, []Request{same, write(1, 1)}, 2},
 		{"an atomic write", nil, []Request{write(1, 1), whole, write(6, 1)}, 2},
 		{"COMPARE AND WRITE", nil, []Request{write(1, 1), lock, write(2, 1)}, 1},
 		{"a full pool", func(p Pool) Pool { return tightPool{p} }, journal[:2], 1},

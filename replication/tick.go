@@ -79,7 +79,7 @@ func (v *Volume) tick(now Instant) {
 	retry, stuck := false, false
 	v.event(func(g *reign.Machine) {
 		for _, f := range v.owner.followers {
-			if f.acked+1 >= v.next || f.owed > 0 { // it may wait for our own disk
+			if f.acked+1 >= v.next {
 				g.Progressed(now, f.id)
 			}
 		}

@@ -24,7 +24,7 @@ type work struct {
 	ask  *Request    // request whose Recheck is called before the operation is sequenced (C2)
 	err  error       // reason of a refusal: by Recheck, so never sequenced, or by the store (declined)
 
-	buf     []byte       // stored bytes of the blocks, in their order
+	buf     []byte       // stored bytes of the blocks, in their order; see also referred
 	readers link.Readers // owner: links that send buf
 	body    *link.Body   // replica: has the stored bytes of a long write, in place of buf
 	cost    int64        // bytes taken from the node's budget

@@ -259,13 +259,13 @@ func (x *writer) clear(h *hold, start vol.BlockNo, count uint32) error {
 }
 
 // reduce turns data, whole blocks, into w's operation. Zero blocks need no data, blocks that the pool
-// has become references (pinned), and the others are compressed into w.buf. After that w does not refer
-// to data.
+// has become references (pinned), and the others are compressed into w.buf. That has room for data and one
+// more block. After that w does not refer to data.
 func (n *Node) reduce(w *work, start vol.BlockNo, data []byte, dup, compress bool) {
 	d := n.reducers.get()
 	defer n.reducers.put(d)
 	w.op.Kind, w.op.Start, w.op.Count = lsfs.OpWrite, start, uint32(len(data)/dedup.BlockSize)
-	for len(data) > 0 {
+	for references := 0; len(data) > 0; {
 		group := data[:min(len(data), dedup.GroupBlocks*dedup.BlockSize)]
 		data = data[len(group):]
 		d.Fingerprints(&w.fps, group)
@@ -283,6 +283,8 @@ func (n *Node) reduce(w *work, start vol.BlockNo, data []byte, dup, compress boo
 				}
 				if held {
 					b.Encoding = dedup.Raw // by reference: the entry of the block identity has the real encoding
+					copy(w.referred(references), block)
+					references++
 				} else {
 					from := len(w.buf)
 					b.Encoding, w.buf = d.Encode(w.buf, block, compress)
