@@ -13,6 +13,14 @@ import (
 // its content. The owner sends what the host has written, and not its stored block: nobody has read that one, so it may
 // be damaged, and then no copy would have the write (DURABLE).
 
+// keepReferred keeps the content of w's n-th reference. The data of long writes stays anyway, and a copy of it would
+// cost a tenth of their rate.
+func (w *work) keepReferred(n int, content []byte) {
+	if w.plain == nil {
+		copy(w.referred(n), content)
+	}
+}
+
 // referred returns the place for the content of w's n-th reference. These places fill the buffer from its end, in the
 // room that references do not need for stored bytes.
 func (w *work) referred(n int) []byte {
@@ -30,10 +38,14 @@ func (w *work) referredAt(index []uint32) (contents []byte) {
 	}
 	for _, i := range index {
 		n, found := slices.BinarySearch(references, i)
-		if !found {
+		switch {
+		case !found:
 			return nil
+		case w.plain != nil:
+			contents = append(contents, w.plain[i*blockSize:][:blockSize]...)
+		default:
+			contents = append(contents, w.referred(n)...)
 		}
-		contents = append(contents, w.referred(n)...)
 	}
 	return contents
 }

@@ -44,16 +44,36 @@ func TestReferenceToDamagedBlock(t *testing.T) {
 	for name, data := range map[string][]byte{
 		"one block":       stored[:blockSize],
 		"a whole part":    stored,
+		"several parts":   slices.Concat(stored, stored),
 		"a partial write": stored[:2*blockSize+sectorSize],
-		"among others":    slices.Concat(fresh(2), stored[:blockSize], make([]byte, blockSize), stored[3*blockSize:][:13*blockSize], fresh(3)),
+		"among others": slices.Concat(fresh(2), stored[:blockSize], make([]byte, blockSize),
+			stored[3*blockSize:][:13*blockSize], fresh(3)),
 	} {
-		a.write(t, 1<<20, data)
-		if r := b.record(); r.Epoch != epoch {
-			t.Fatalf("%s: in sync are %v", name, r.InSync)
-		}
-		got := make([]byte, len(data))
-		if err := c.store.Volume(1).Read(t.Context(), 1<<20, got); err != nil || !bytes.Equal(got, data) {
-			t.Errorf("%s: the replica has other content (%v)", name, err)
+		for i, borrowed := range []bool{false, true} {
+			off := uint64(1+i) << 20
+			if err := a.writeAndForget(off, data, borrowed); err != nil {
+				t.Fatalf("%s: %v", name, err)
+			}
+			if r := b.record(); r.Epoch != epoch {
+				t.Fatalf("%s: in sync are %v", name, r.InSync)
+			}
+			got := make([]byte, len(data))
+			if err := c.store.Volume(1).Read(t.Context(), off, got); err != nil || !bytes.Equal(got, data) {
+				t.Errorf("%s: the replica has other content (%v)", name, err)
+			}
 		}
 	}
+}
+
+// writeAndForget writes data from a buffer that it clears as soon as the request allows that.
+func (n *testNode) writeAndForget(off uint64, data []byte, borrowed bool) error {
+	buf, done := bytes.Clone(data), make(chan error, 1)
+	defer clear(buf)
+	n.Volume(1).Submit(&Request{Op: OpWrite, Off: off, Len: uint64(len(buf)), Data: buf, Borrowed: borrowed,
+		Done: func(r *Request) { done <- r.Err }})
+	if borrowed {
+		clear(buf)
+	}
+	n.Kick()
+	return <-done
 }

@@ -24,7 +24,8 @@ type work struct {
 	ask  *Request    // request whose Recheck is called before the operation is sequenced (C2)
 	err  error       // reason of a refusal: by Recheck, so never sequenced, or by the store (declined)
 
-	buf     []byte       // stored bytes of the blocks, in their order; see also referred
+	buf     []byte       // stored bytes of the blocks, in their order
+	plain   []byte       // owner: the data of the host, if that stays valid until the commit; see referred.go
 	readers link.Readers // owner: links that send buf
 	body    *link.Body   // replica: has the stored bytes of a long write, in place of buf
 	cost    int64        // bytes taken from the node's budget
@@ -146,7 +147,7 @@ func (p *workPool) put(w *work) {
 	w.op.Source, w.op.SourceStart, w.op.Snapshot = 0, 0, 0
 	w.op.Done, w.op.Refused = nil, nil
 	w.op.Warm, w.op.Relaxed, w.op.Sole, w.op.Admitted = false, false, false, false
-	w.buf, w.index = w.buf[:0], w.index[:0]
+	w.buf, w.plain, w.index = w.buf[:0], nil, w.index[:0]
 	w.v, w.req, w.then, w.from, w.body = nil, nil, nil, nil, nil
 	w.ask, w.err, w.source, w.sourceNext = nil, nil, vol.OpID{}, 0
 	w.missing, w.stored, w.abandon = 0, false, false

@@ -161,7 +161,12 @@ func (x *writer) part(off uint64, data []byte, ask, r *Request, then func(error)
 	if h.edges.count > 0 || ask.Op != OpWrite || x.of.mayBeStray(ask) {
 		w.hold = h
 		x.rewrite(w, off, data)
-	} else if err := x.makeWrite(w, h.start, data); err != nil {
+		return
+	}
+	if !ask.Borrowed {
+		w.plain = data
+	}
+	if err := x.makeWrite(w, h.start, data); err != nil {
 		x.refuse(w, err)
 	} else if !x.of.enqueue(w) {
 		x.refuse(w, errElsewhere)
@@ -260,7 +265,7 @@ func (x *writer) clear(h *hold, start vol.BlockNo, count uint32) error {
 
 // reduce turns data, whole blocks, into w's operation. Zero blocks need no data, blocks that the pool
 // has become references (pinned), and the others are compressed into w.buf. That has room for data and one
-// more block. After that w does not refer to data.
+// more block. After that w does not refer to data, except by w.plain.
 func (n *Node) reduce(w *work, start vol.BlockNo, data []byte, dup, compress bool) {
 	d := n.reducers.get()
 	defer n.reducers.put(d)
@@ -283,7 +288,7 @@ func (n *Node) reduce(w *work, start vol.BlockNo, data []byte, dup, compress boo
 				}
 				if held {
 					b.Encoding = dedup.Raw // by reference: the entry of the block identity has the real encoding
-					copy(w.referred(references), block)
+					w.keepReferred(references, block)
 					references++
 				} else {
 					from := len(w.buf)
