@@ -88,8 +88,8 @@ func (pg *Pager) LeafAt(t Tree, shift uint, i uint64) (leaf, missing uint32, spa
 	return id, 0, shift, shared || pg.page(id).parents > 1
 }
 
-// Behind returns the first index behind those that a page on the path to index i leads to: a walk that cannot read
-// the page goes on there. If the page is not on that path any more, it returns the index behind the leaf of i.
+// Behind returns the end of the range of indices below a page on the path to index i. A walk that cannot read the page
+// goes on there. If the page is not on that path any more, Behind returns the end of the leaf of i.
 func (pg *Pager) Behind(t Tree, shift uint, i uint64, page uint32) uint64 {
 	id, span := t.Top, shift+9*uint(t.Height-1)
 	for ; id != 0 && span > shift && id != page && pg.Data(id) != nil; span -= 9 {
