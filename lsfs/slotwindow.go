@@ -15,7 +15,6 @@ import (
 // If an inner page is unreadable, it skips that subtree and stores the error in *unread.
 func (s *state) identityPages(from uint64, unread *error) iter.Seq[uint64] {
 	return func(yield func(uint64) bool) {
-		failed := uint32(0)
 		for slot := from &^ (format.EntriesPerPage - 1); ; {
 			s.mu.RLock()
 			leaf, missing, span, _ := s.pg.LeafAt(s.identities, pages.EntryShift, slot)
@@ -26,11 +25,11 @@ func (s *state) identityPages(from uint64, unread *error) iter.Seq[uint64] {
 				return
 			case missing == 0:
 				slot = pages.NextSpan(slot, max(span, pages.EntryShift))
-			case missing == failed:
-				slot = pages.NextSpan(slot, pages.EntryShift+pages.WordShift)
 			default:
 				if err := s.pg.Fault(missing, false); err != nil {
-					failed, *unread = missing, err
+					s.mu.RLock()
+					slot, *unread = s.pg.Behind(s.identities, pages.EntryShift, slot, missing), err
+					s.mu.RUnlock()
 				}
 			}
 		}

@@ -54,4 +54,8 @@ func TestWalksSkipInnerPage(t *testing.T) {
 	if next, _, err := (core{s}).entriesAt(0, func([]byte, uint64) {}); !unreadable(err) || next != lastSlot {
 		t.Errorf("the walk of identities goes on at %d: %v", next, err)
 	}
+	var unread error
+	if met := slices.Collect(s.identityPages(0, &unread)); len(met) > 0 || !unreadable(unread) {
+		t.Errorf("pages of identities at %v: %v", met, unread)
+	}
 }
