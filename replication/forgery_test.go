@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/twinsan/twinsan/lsfs"
-	"github.com/twinsan/twinsan/replication/wire"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -150,42 +149,18 @@ func TestForgeryWhileChangedBack(t *testing.T) {
 	sameSnapshots(t, map[vol.ID]image{10: kept}, nodes[1], nodes[2])
 }
 
-// shrinkingCopy has one chunk for a second after a rollback, like a copy whose snapshot is smaller than the volume.
-type shrinkingCopy struct {
-	Copy
-	small *atomic.Bool
+// slowlyGrowing is a copy that takes a second of virtual time to get a new size.
+type slowlyGrowing struct{ Copy }
+
+func (c slowlyGrowing) Resize(ctx context.Context, blocks uint64) error {
+	time.Sleep(time.Second)
+	return c.Copy.Resize(ctx, blocks)
 }
 
-func (c shrinkingCopy) Blocks() uint64 {
-	if c.small.Load() {
-		return wire.ChunkBlocks
-	}
-	return c.Copy.Blocks()
-}
-
-func (c shrinkingCopy) Resize(context.Context, uint64) error {
-	time.Sleep(time.Second) // virtual
-	c.small.Store(false)
-	return nil
-}
-
-func (c shrinkingCopy) ChangedChunks(ctx context.Context, since vol.Seq) ([]uint32, error) {
-	chunks, err := c.Copy.ChangedChunks(ctx, since)
-	return union(chunks, nil, c.Blocks()), err
-}
-
-// steppingPool tells of the steps of a resync, and has its copy shrink at a rollback.
+// steppingPool tells of the steps of a resync.
 type steppingPool struct {
 	Pool
-	step  func(name string)
-	small *atomic.Bool
-}
-
-func (p steppingPool) Append(op *lsfs.Op) {
-	if op.Kind == lsfs.OpRollback {
-		p.small.Store(true)
-	}
-	p.Pool.Append(op)
+	step func(name string)
 }
 
 func (p steppingPool) ForgeSnapshot(ctx context.Context, id, of, base vol.ID, blocks uint64) error {
@@ -208,7 +183,6 @@ func TestForgeryWhileRolledBack(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := newBench(t)
 				b.inVirtualTime()
-				var small [3]atomic.Bool
 				var due atomic.Pointer[func()]
 				step := func(name string) {
 					if f := due.Load(); name == moment && f != nil && due.CompareAndSwap(f, nil) {
@@ -217,15 +191,13 @@ func TestForgeryWhileRolledBack(t *testing.T) {
 				}
 				b.told = func(_ NodeID, code, _ string) { step(code) }
 				b.wrap = func(id NodeID, p Pool) Pool {
-					return wrappedPool{steppingPool{p, step, &small[id]}, func(c Copy) Copy {
-						if id == 1 {
-							return shrinkingCopy{c, &small[id]}
-						}
-						return c
-					}}
+					if id == 1 {
+						p = shrunkPool{wrappedPool{p, func(c Copy) Copy { return slowlyGrowing{c} }}}
+					}
+					return steppingPool{p, step}
 				}
 				_, start, _ := b.onDisks(2)
-				a, c := b.pairBy(start, size)
+				a, c := b.pairBy(start, chunkBytes)
 				defer b.stopAll()
 				a.SendSparse()
 				v := a.Volume(1)
@@ -235,6 +207,8 @@ func TestForgeryWhileRolledBack(t *testing.T) {
 					}
 				}
 				take(10)
+				b.resize(size)
+				b.grown(size, a, c)
 				want := make(image, size/blockSize)
 				for off := uint64(0); off < size; off += chunkBytes {
 					a.write(t, off, pattern(off, blockSize))
