@@ -13,8 +13,9 @@ type chore struct {
 	cond   sync.Cond
 	work   bool
 	ended  bool
-	rounds uint64
-	stuck  error // the first error of the last round
+	rounds uint64 // that have ended
+	wanted uint64 // rounds that callers of wait need
+	stuck  error  // the first error of the last round
 	again  *time.Timer
 }
 
@@ -55,12 +56,12 @@ func (t *chore) wait(ctx context.Context) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	target := t.rounds + 2
+	t.wanted = target
+	t.cond.Broadcast() // not in the loop: two callers would wake each other without a pause
 	for t.rounds < target && !t.ended {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		t.work = true
-		t.cond.Broadcast()
 		t.cond.Wait()
 	}
 	if t.ended {
@@ -80,7 +81,7 @@ func (t *chore) why() error {
 func (t *chore) next() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for !t.work && !t.ended {
+	for !t.work && t.wanted <= t.rounds && !t.ended {
 		t.cond.Wait()
 	}
 	t.work = false
