@@ -1,6 +1,8 @@
 package pages
 
 import (
+	"time"
+
 	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/format"
 )
@@ -50,14 +52,7 @@ func (pg *Pager) Fault(id uint32, hold bool) error {
 		e := *pg.entry(id)
 		held := pg.disks.Hold(e.Addr)
 		pg.mu.RUnlock()
-		if hold && held {
-			pg.disks.Plan(&pg.awaited.page, e.Addr)
-			pg.awaited.begin(pg.awaited.single)
-		}
-		moved, err := pg.disks.ReadPage(buf, e)
-		if hold && held {
-			pg.awaited.end()
-		}
+		moved, err := pg.readPage(buf, e, hold && held)
 		if held {
 			pg.disks.Release(e.Addr)
 		}
@@ -82,6 +77,22 @@ func (pg *Pager) Fault(id uint32, hold bool) error {
 		pg.nReads.Add(1)
 		return nil
 	}
+}
+
+// readPage is Disks.ReadPage. awaited says that the committing role waits for the page.
+func (pg *Pager) readPage(buf []byte, e format.DirEntry, awaited bool) (moved bool, err error) {
+	if err := pg.failures.recent(e, awaited); err != nil {
+		return false, err
+	}
+	if awaited {
+		pg.disks.Plan(&pg.awaited.page, e.Addr)
+		pg.awaited.begin(pg.awaited.single)
+		defer pg.awaited.end()
+	}
+	began := time.Now()
+	moved, err = pg.disks.ReadPage(buf, e)
+	pg.failures.note(e, began, err)
+	return moved, err
 }
 
 // Rewrite makes a page dirty, so that the next checkpoint writes it elsewhere. live is false if the directory names

@@ -84,6 +84,7 @@ type Pager struct {
 	many      *many      // for FaultAll; nil until its first call
 	fetchers  chan *many // for Fetch; each is nil until its first use
 	awaited   awaited
+	failures  failures
 }
 
 // New makes a pager without pages. mu is the lock that guards it, bytes the RAM for its frames. The caller
@@ -93,6 +94,7 @@ func New(mu *sync.RWMutex, disks Disks, bytes int64) *Pager {
 	for range fetchersMax {
 		pg.fetchers <- nil
 	}
+	pg.failures.at = make(map[format.DirEntry]failure)
 	pg.awaited.single = []*device.Read{&pg.awaited.page}
 	pg.SetBytes(bytes)
 	pg.bufferMem = device.AlignedBuffer(cap(pg.buffers) * format.PageSize)
