@@ -22,8 +22,8 @@ import (
 // REFS: references that only such a page names stay counted. So counts can be too high, but never too low. The blocks
 // keep their space until a scrub has counted the references in the maps.
 //
-// An unreadable leaf of chunk versions is replaced by one with higher versions than it can have had: a resync then
-// compares more than it needs to.
+// An unreadable leaf of chunk versions is replaced by one of unknown versions: a resync then compares more than it
+// needs to.
 //
 // A start that needs still more replaces leaves of maps and identities (replace), at most replacedMost: the
 // alternative is to give up the pool. After that all copies on this node count as half filled, and the other nodes

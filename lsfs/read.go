@@ -205,8 +205,11 @@ func (v *Volume) Digest(ctx context.Context) (d [32]byte, err error) {
 			i, size = max(i, uint64(AnnexStart)), annexEnd
 		}
 		data, _, missing, span := s.pg.Lookup(v.mapTree, pages.WordShift, i)
-		mapped := data != nil
+		mapped, gone := data != nil, v.present(0, 0)
 		s.mu.RUnlock()
+		if gone != nil {
+			return d, gone
+		}
 		if missing != 0 {
 			if err := s.pg.Fault(missing, false); err != nil {
 				return d, err

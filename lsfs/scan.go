@@ -131,13 +131,13 @@ func (s *state) scanVersions(v *Volume, h format.OpHead) {
 			continue
 		}
 		if leaf, first := s.pg.MissingLeaf(v.versions, pages.WordShift, c); leaf != 0 {
-			// Assume the newest possible version for every chunk of an unreadable page. A resync then compares some
-			// chunks in vain, which only costs time.
+			// No number is high enough: a copy that is being made equal, and a forged snapshot, get chunks with
+			// versions beyond their own position.
 			words := uint64(format.WordsPerPage)
 			if end := (max(v.size.Load(), h.Start+uint64(h.Count)) + ChunkBlocks - 1) >> chunkShift; first < end {
 				words = min(words, end-first)
 			}
-			s.gaps.canReplace(leaf, standIn{word: max(h.Seq, uint64(v.meta.Durable.Seq), 1), words: int(words)})
+			s.gaps.canReplace(leaf, standIn{word: uint64(unknownVersion), words: int(words)})
 		}
 	}
 }

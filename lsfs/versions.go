@@ -1,6 +1,7 @@
 package lsfs
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/twinsan/twinsan/lsfs/format"
@@ -8,12 +9,13 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// unknownVersion stands for the version of a chunk whose leaf of versions cannot be read. Such a chunk counts as
-// changed: a resync then compares some chunks in vain, which only costs time.
+// unknownVersion stands for the version of a chunk whose leaf of versions cannot be read, or was replaced for that
+// reason (scanVersions). Such a chunk counts as changed until it gets a version: a resync then compares some chunks in
+// vain, which only costs time. Part of the format, do not change.
 const unknownVersion = ^vol.Seq(0)
 
 // ChangedChunks lists, in ascending order, the chunks that an operation with a sequence above since has touched. After
-// a rollback these are all chunks of the volume, including holes.
+// a rollback these are all chunks of the volume, including holes. ErrNoVolume: the volume is deleted.
 func (v *Volume) ChangedChunks(ctx context.Context, since vol.Seq) ([]uint32, error) {
 	var list []uint32
 	err := v.eachVersion(ctx, 0, ^uint64(0), func(chunk uint32, version vol.Seq) {
@@ -21,8 +23,11 @@ func (v *Volume) ChangedChunks(ctx context.Context, since vol.Seq) ([]uint32, er
 			list = append(list, chunk)
 		}
 	})
-	// Read the floor after the versions: it rises when versions are removed.
-	if floor, chunks := v.lowest(); err == nil && since < floor {
+	floor, chunks, gone := v.lowest()
+	if err = cmp.Or(gone, err); err != nil {
+		return nil, err
+	}
+	if since < floor {
 		all := make([]uint32, chunks, chunks+8)
 		for i := range all {
 			all[i] = uint32(i)
@@ -34,33 +39,35 @@ func (v *Volume) ChangedChunks(ctx context.Context, since vol.Seq) ([]uint32, er
 		}
 		list = all
 	}
-	return list, err
+	return list, nil
 }
 
-// lowest returns the floor of the versions, and the number of chunks that it applies to.
-func (v *Volume) lowest() (floor vol.Seq, chunks uint64) {
+// lowest returns the floor of the versions, and the number of chunks that it applies to. It is called after the
+// versions were read, because they may have been removed meanwhile: by a rollback, which raises the floor, or by a
+// deletion, which is the error.
+func (v *Volume) lowest() (floor vol.Seq, chunks uint64, err error) {
 	v.s.mu.RLock()
 	defer v.s.mu.RUnlock()
-	return v.floor, (v.size.Load() + ChunkBlocks - 1) >> chunkShift
+	return v.floor, (v.size.Load() + ChunkBlocks - 1) >> chunkShift, v.present(0, 0)
 }
 
-// ChunkVersions fills dst with the versions of the chunks from first on: the
-// sequence of the last operation that touched each, 0 for none. An unknown version is that of the newest operation.
+// ChunkVersions fills dst with the versions of the chunks from first on: the sequence of the last operation that
+// touched each, 0 for none. In place of an unknown version it gives one that is high enough for another copy.
 func (v *Volume) ChunkVersions(ctx context.Context, first uint32, dst []vol.Seq) error {
 	clear(dst)
 	err := v.eachVersion(ctx, uint64(first), uint64(first)+uint64(len(dst)), func(chunk uint32, version vol.Seq) {
 		if version == unknownVersion {
-			version = v.newestVersion()
+			version = v.beyondPosition()
 		}
 		if first <= chunk && uint64(chunk) < uint64(first)+uint64(len(dst)) {
 			dst[chunk-first] = version
 		}
 	})
-	floor, chunks := v.lowest()
+	floor, chunks, gone := v.lowest()
 	for i := uint64(first); i < chunks && i-uint64(first) < uint64(len(dst)); i++ {
 		dst[i-uint64(first)] = max(dst[i-uint64(first)], floor)
 	}
-	return err
+	return cmp.Or(gone, err)
 }
 
 // eachVersion calls f for each chunk with a version on the pages that cover [first, end). Such a page may also hold
@@ -122,11 +129,11 @@ func (v *Volume) eachUnknown(page uint32, first uint64, f func(chunk uint32, ver
 	return true
 }
 
-// newestVersion returns the number of the newest operation in a volume or snapshot, 1 at least. The caller has
-// Store.mu.
-func (v *Volume) newestVersion() vol.Seq {
+// beyondPosition returns the number behind the newest operation of a volume or snapshot. A copy that was partly made
+// equal to another one differs from its own position. The caller has Store.mu.
+func (v *Volume) beyondPosition() vol.Seq {
 	if n := v.s.snapshots[v.id]; n != nil {
-		return max(n.point.Seq, 1)
+		return n.point.Seq + 1
 	}
-	return max(v.meta.Durable.Seq, 1)
+	return v.meta.Durable.Seq + 1
 }

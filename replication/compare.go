@@ -242,7 +242,9 @@ func (c *comparison) snapshots(ctx context.Context) error {
 			c.digests(ctx, x, chunks[0], uint32(run), own)
 			chunks = chunks[run:]
 		}
-		since = x.Point().Seq
+		if c.pool.Snapshot(x.ID()) != nil { // else the next one has the chunks that were left out
+			since = x.Point().Seq
+		}
 	}
 	return ctx.Err()
 }

@@ -133,9 +133,6 @@ func (m *mender) refill(start vol.BlockNo) (from NodeID, err error) {
 func (m *mender) versionOf(ctx context.Context, c Copy, h *hold) (vol.Seq, error) {
 	versions := make([]vol.Seq, (h.end-h.start+wire.ChunkBlocks-1)/wire.ChunkBlocks)
 	err := c.ChunkVersions(ctx, uint32(h.start/wire.ChunkBlocks), versions)
-	if damaged(err) {
-		return c.Meta().Durable.Seq, nil
-	}
 	return slices.Max(versions), err
 }
 
