@@ -96,20 +96,30 @@ func (s *Store) Snapshot(id vol.ID) *Snapshot {
 func (s *Store) Forged(id vol.ID) *Snapshot {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	if n := s.snapshots[id]; n != nil && n.content.forging && !n.content.stale && !n.content.deleting {
+	if n := s.snapshots[id]; n != nil && n.unsealed() {
 		return n
 	}
 	return nil
 }
 
+// unsealed says whether the snapshot is being forged. The caller has Store.mu.
+func (n *Snapshot) unsealed() bool {
+	return n.content.forging && !n.content.stale && !n.content.deleting
+}
+
 // Snapshots lists the snapshots of a volume, or all when of is 0, in the order of their
 // volumes and then of their points.
-func (s *Store) Snapshots(of vol.ID) []*Snapshot {
+func (s *Store) Snapshots(of vol.ID) []*Snapshot { return s.snapshotsOf(of, (*Snapshot).listed) }
+
+// Forgeries is Snapshots for those that are being forged.
+func (s *Store) Forgeries(of vol.ID) []*Snapshot { return s.snapshotsOf(of, (*Snapshot).unsealed) }
+
+func (s *state) snapshotsOf(of vol.ID, match func(*Snapshot) bool) []*Snapshot {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	var list []*Snapshot
 	for _, n := range s.snapshots {
-		if n.listed() && (of == 0 || n.of == of) {
+		if match(n) && (of == 0 || n.of == of) {
 			list = append(list, n)
 		}
 	}

@@ -13,7 +13,7 @@ func (n *Node) stored(op *lsfs.Op, err error) {
 	// a rollback reports a missing snapshot by ErrNoVolume, too
 	missing := w.op.Kind == lsfs.OpRollback && errors.Is(err, lsfs.ErrNoVolume) && n.pool.Copy(v.id) != nil
 	if !missing && (errors.Is(err, lsfs.ErrNoVolume) || errors.Is(err, lsfs.ErrClosed)) {
-		v.lost(w) // deleted or closing: its requests have completed already
+		v.lost(w, err) // deleted or closing: its requests have completed already
 		return
 	}
 	if err != nil && v.tripped(w, err) {

@@ -70,6 +70,10 @@ func (f *filling) start(meta []byte) (out, list []byte, err error) {
 	mode := meta[len(meta)-1]
 	full := mode == syncFull
 	f.begin()
+	// An earlier attempt may have left a snapshot half forged. It is of no use, and this attempt may need its room.
+	if err := f.dropSnapshots(f.ctx, f.pool.Forgeries(f.id)...); err != nil {
+		return nil, nil, err
+	}
 	f.missed.disturbed.Store(true)
 	err = f.of.hush(func(c Copy) error {
 		m := c.Meta()

@@ -3,9 +3,7 @@ package replication
 import (
 	"context"
 	"encoding/binary"
-	"errors"
 
-	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/replication/link"
 	"github.com/twinsan/twinsan/replication/wire"
 	"github.com/twinsan/twinsan/vol"
@@ -23,7 +21,8 @@ func (f *filling) serveSnapshots(ctx context.Context, method wire.Method, meta,
 			return nil, nil, wire.ErrFrame
 		}
 		for ; len(data) > 0; data = data[8:] {
-			if err := f.dropSnapshot(ctx, vol.ID(binary.LittleEndian.Uint64(data))); err != nil {
+			id := vol.ID(binary.LittleEndian.Uint64(data))
+			if err := f.dropSnapshots(ctx, pool.Snapshot(id), pool.Forged(id)); err != nil {
 				return nil, nil, err
 			}
 		}
@@ -93,7 +92,6 @@ func (f *filling) forged(id vol.ID) (SnapshotCopy, error) {
 	return x, nil
 }
 
-// beginForge begins to forge a snapshot. It deletes what an earlier attempt left of it.
 func (f *filling) beginForge(ctx context.Context, b wire.ForgeBody) error {
 	id, base, pool := vol.ID(b.ID), vol.ID(b.Base), f.pool
 	if base != 0 && base != f.id {
@@ -101,34 +99,16 @@ func (f *filling) beginForge(ctx context.Context, b wire.ForgeBody) error {
 			return link.ErrAbsent
 		}
 	}
-	if x := pool.Forged(id); x != nil && x.Volume() == f.id {
-		if err := pool.AbandonSnapshot(ctx, id); err != nil && !errors.Is(err, lsfs.ErrNoVolume) {
-			return err
-		}
-	}
 	return pool.ForgeSnapshot(ctx, id, f.id, base, b.Blocks)
 }
 
-// dropSnapshot deletes a snapshot of this volume, sealed or being forged.
-func (f *filling) dropSnapshot(ctx context.Context, id vol.ID) error {
-	pool := f.pool
-	var err error
-	if x := pool.Snapshot(id); x != nil && x.Volume() == f.id {
-		err = pool.DeleteSnapshot(ctx, id)
-	} else if x := pool.Forged(id); x != nil && x.Volume() == f.id {
-		err = pool.AbandonSnapshot(ctx, id)
-	}
-	if errors.Is(err, lsfs.ErrNoVolume) {
-		return nil // it was deleted meanwhile
-	}
-	return err
-}
-
-// dropSnapshots deletes all snapshots of this volume here, including the fallback: they belong to a
-// copy that is of no use any more.
-func (f *filling) dropSnapshots(ctx context.Context) error {
-	for _, x := range f.pool.Snapshots(f.id) {
-		if err := f.dropSnapshot(ctx, x.ID()); err != nil {
+// dropSnapshots deletes snapshots of this volume, sealed or being forged.
+func (f *filling) dropSnapshots(ctx context.Context, list ...SnapshotCopy) error {
+	for _, x := range list {
+		if x == nil || x.Volume() != f.id {
+			continue
+		}
+		if err := dropSnapshot(ctx, f.pool, x.ID()); err != nil {
 			return err
 		}
 	}

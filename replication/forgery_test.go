@@ -2,6 +2,7 @@ package replication
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/vol"
 )
@@ -243,5 +245,56 @@ func TestForgeryWhileRolledBack(t *testing.T) {
 				sameSnapshots(t, map[vol.ID]image{11: want}, a, c)
 			})
 		})
+	}
+}
+
+// TestHalfForged (Y7): an attempt has left a snapshot half forged. It goes with the snapshot's record, and when the next
+// attempt begins.
+func TestHalfForged(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	_, c := b.pair(1 << 20)
+	forge := func() {
+		if err := c.store.ForgeSnapshot(t.Context(), 77, 1, 1, c.store.Volume(1).Blocks()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	forge()
+	if c.ReconcileSnapshots(known(78, map[vol.ID]vol.ID{77: 1})); c.store.Forged(77) == nil {
+		t.Error("it is deleted although it has a record")
+	}
+	if c.ReconcileSnapshots(known(78, nil)); c.store.Forged(77) != nil {
+		t.Fatal("it outlives its record")
+	}
+	forge()
+	b.amend(func(r *Record) { r.InSync = []NodeID{1} })
+	b.inSync(1, 2)
+	if c.store.Forged(77) != nil {
+		t.Error("it outlives a resync")
+	}
+}
+
+// TestLostOperation: the target of an operation is deleted before the store takes it. The operation fails, and the
+// blocks that it refers to can be freed.
+func TestLostOperation(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	a, c := b.pair(1 << 20)
+	data := pattern(1, blockSize)
+	a.write(t, 0, data)
+	fp := dedup.NewReducer(b.key).Fingerprint(data)
+	pinned, held := c.pool.Recall(t.Context(), &fp)
+	if !held {
+		t.Fatal("the replica lacks the block")
+	}
+	to := aside{c.Volume(1)}
+	w := to.work(77, 1, 0, 1)
+	w.op.Blocks, w.op.Pinned = []dedup.Block{{Fingerprint: fp, Encoding: dedup.Raw}}, []lsfs.BID{pinned}
+	if err := to.store(t.Context(), []*work{w}, nil); !errors.Is(err, lsfs.ErrNoVolume) {
+		t.Errorf("a copy into a snapshot that is gone: %v", err)
+	}
+	a.serve(t, Request{Op: OpUnmap, Len: blockSize})
+	if n := c.store.Stats().UniqueBytes; n != 0 {
+		t.Errorf("%d bytes stay in the pool", n)
 	}
 }

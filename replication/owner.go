@@ -48,9 +48,13 @@ func (v *Volume) stored(w *work) {
 	}
 }
 
-// lost handles a work whose volume was deleted or closed before the work was stored.
-func (v *Volume) lost(w *work) {
+// lost handles a work whose volume or forged snapshot was deleted or closed before the work was stored.
+func (v *Volume) lost(w *work, err error) {
 	v.mu.Lock()
+	v.node.unpin(w) // after a failure the pins still belong to the work
+	if w.op.Kind.Aside() {
+		w.err = err
+	}
 	v.returned(w)
 	ours := w.abandon || w.from != nil || w.op.Kind.Aside() // else demote frees it, as soon as mu is free
 	v.mu.Unlock()

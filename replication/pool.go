@@ -58,6 +58,10 @@ type Copy interface {
 	// Kept returns true if snapshots or clones refer to the content of a range, so that changing it
 	// frees nothing.
 	Kept(start vol.BlockNo, count uint32) bool
+	// Reserved returns true if every pool with a copy keeps room for the whole volume. Then the free room for other
+	// volumes does not matter for this one. SnapshotTakes returns how much room a snapshot of it takes from them.
+	Reserved() bool
+	SnapshotTakes() int64
 	// Unreadable returns true if a change of the range needs metadata that could not be read before; it
 	// does no I/O.
 	Unreadable(start vol.BlockNo, count uint32) bool
@@ -121,9 +125,11 @@ type SnapshotPool interface {
 	// lsfs.ErrNoVolume when the snapshot is not here.
 	CreateCopyFrom(ctx context.Context, id vol.ID, blocks uint64, replica ReplicaID, snapshot vol.ID) (Copy, error)
 	// ForgeSnapshot begins a snapshot of volume of, with the content of base. OpCopy changes it until
-	// SealSnapshot completes it or AbandonSnapshot deletes it. Forged returns it meanwhile.
+	// SealSnapshot completes it or AbandonSnapshot deletes it. Forged returns it meanwhile, and Forgeries lists
+	// it as Snapshots lists complete ones.
 	ForgeSnapshot(ctx context.Context, id, of, base vol.ID, blocks uint64) error
 	Forged(id vol.ID) SnapshotCopy
+	Forgeries(of vol.ID) []SnapshotCopy
 	SealSnapshot(ctx context.Context, id vol.ID, point vol.OpID) error
 	AbandonSnapshot(ctx context.Context, id vol.ID) error
 }
@@ -188,8 +194,10 @@ func (p localPool) Forged(id vol.ID) SnapshotCopy {
 	return nil
 }
 
-func (p localPool) Snapshots(of vol.ID) []SnapshotCopy {
-	list := p.Store.Snapshots(of)
+func (p localPool) Snapshots(of vol.ID) []SnapshotCopy { return snapshotCopies(p.Store.Snapshots(of)) }
+func (p localPool) Forgeries(of vol.ID) []SnapshotCopy { return snapshotCopies(p.Store.Forgeries(of)) }
+
+func snapshotCopies(list []*lsfs.Snapshot) []SnapshotCopy {
 	out := make([]SnapshotCopy, len(list))
 	for i, s := range list {
 		out[i] = s

@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"context"
 	"errors"
 	"slices"
 
@@ -17,13 +18,13 @@ type KnownSnapshots struct {
 	Of func(snapshot vol.ID) vol.ID
 }
 
-// ReconcileSnapshots deletes the snapshots of this node that no record names (C6), and those of volumes
-// that are placed elsewhere. If the pool has ids that the record has not assigned yet, the record is
-// older than the pool, and nothing is deleted. It returns when it is done, which may take I/O.
+// ReconcileSnapshots deletes the snapshots of this node that no record names (C6), and those of volumes that are placed
+// elsewhere, half forged ones too. If the pool has ids that the record has not assigned yet, the record is older than
+// the pool, and nothing is deleted. It returns when it is done, which may take I/O.
 func (n *Node) ReconcileSnapshots(known KnownSnapshots) {
 	n.reconcile.Lock()
 	defer n.reconcile.Unlock()
-	list := n.pool.Snapshots(0)
+	list := append(n.pool.Snapshots(0), n.pool.Forgeries(0)...)
 	if len(list) == 0 {
 		return
 	}
@@ -43,11 +44,22 @@ func (n *Node) ReconcileSnapshots(known KnownSnapshots) {
 				continue
 			}
 		}
-		if err := n.pool.DeleteSnapshot(n.ctx, s.ID()); err != nil && !errors.Is(err, lsfs.ErrNoVolume) &&
-			n.ctx.Err() == nil {
+		if err := dropSnapshot(n.ctx, n.pool, s.ID()); err != nil && n.ctx.Err() == nil {
 			n.log.Error("cannot delete a snapshot that no record names", "snapshot", s.ID(), "err", err)
 		}
 	}
+}
+
+// dropSnapshot deletes a snapshot, sealed or being forged, unless it is gone already.
+func dropSnapshot(ctx context.Context, pool Pool, id vol.ID) error {
+	drop := pool.DeleteSnapshot
+	if pool.Forged(id) != nil {
+		drop = pool.AbandonSnapshot
+	}
+	if err := drop(ctx, id); !errors.Is(err, lsfs.ErrNoVolume) {
+		return err
+	}
+	return nil
 }
 
 // snapshotsOf lists the snapshots of a volume, or all for 0, without fallbacks.

@@ -54,7 +54,7 @@ func (s *space) fits(w *work) bool {
 	if !c.Admit(w.op.Start, w.op.Blocks) && !(s.readOld(c, w) && c.Admit(w.op.Start, w.op.Blocks)) {
 		return false
 	}
-	if reserved(c.Copy) {
+	if c.Reserved() {
 		return true
 	}
 	peers := *s.peers.Load()
@@ -91,7 +91,7 @@ func (s *space) still(w *work) error {
 // othersHaveRoom returns true if the pool of every other member has some room for metadata: a clone
 // needs 34 pages of the map and some of identities.
 func (s *space) othersHaveRoom() bool {
-	if c := s.copy.Load(); c != nil && reserved(c.Copy) {
+	if c := s.copy.Load(); c != nil && c.Reserved() {
 		return true
 	}
 	need := s.works.used.Load() + roomMargin
@@ -107,30 +107,16 @@ func (s *space) othersHaveRoom() bool {
 // free room of this node's pool.
 func (s *space) ample(own uint64) bool {
 	c := s.copy.Load()
-	return c != nil && (reserved(c.Copy) || own >= uint64(s.works.used.Load()+roomMargin)) && s.othersHaveRoom()
-}
-
-// promised is a copy for which the pool may keep room.
-type promised interface {
-	Reserved() bool
-	// SnapshotTakes returns how much room a snapshot takes from other volumes.
-	SnapshotTakes() int64
-}
-
-// reserved returns true if every pool with a copy keeps room for the whole volume. Then the free room
-// for other volumes does not matter for this one.
-func reserved(c Copy) bool {
-	p, ok := c.(promised)
-	return ok && p.Reserved()
+	return c != nil && (c.Reserved() || own >= uint64(s.works.used.Load()+roomMargin)) && s.othersHaveRoom()
 }
 
 // othersKeepSnapshot returns true if the pools of the other members have room for a snapshot of the
 // volume, in addition to the room that they keep for the volume.
 func (s *space) othersKeepSnapshot(c Copy) bool {
-	if !reserved(c) {
+	if !c.Reserved() {
 		return true
 	}
-	need := c.(promised).SnapshotTakes()
+	need := c.SnapshotTakes()
 	peers := *s.peers.Load()
 	for _, id := range *s.members.Load() {
 		if p := peers[id]; p != nil && p.room.Load() < need {

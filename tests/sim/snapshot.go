@@ -49,10 +49,12 @@ func (d *disk) target(id vol.ID) *diskVolume {
 	return d.volumes[id]
 }
 
-// of are the snapshots of a volume, or all for 0, in the order of their points.
-func (d *disk) snapshotsOf(of vol.ID) (list []*diskSnapshot) {
+// snapshotsOf returns the snapshots of a volume, or all for 0, in the order of their points.
+func (d *disk) snapshotsOf(of vol.ID) []*diskSnapshot { return d.list(of, false) }
+
+func (d *disk) list(of vol.ID, forged bool) (list []*diskSnapshot) {
 	for _, x := range d.snaps {
-		if !x.forged && (of == 0 || x.of == of) {
+		if x.forged == forged && (of == 0 || x.of == of) {
 			list = append(list, x)
 		}
 	}
@@ -119,10 +121,13 @@ func (s *store) find(id vol.ID, forged bool) replication.SnapshotCopy {
 func (s *store) Snapshot(id vol.ID) replication.SnapshotCopy { return s.find(id, false) }
 func (s *store) Forged(id vol.ID) replication.SnapshotCopy   { return s.find(id, true) }
 
-func (s *store) Snapshots(of vol.ID) (list []replication.SnapshotCopy) {
+func (s *store) Snapshots(of vol.ID) []replication.SnapshotCopy { return s.list(of, false) }
+func (s *store) Forgeries(of vol.ID) []replication.SnapshotCopy { return s.list(of, true) }
+
+func (s *store) list(of vol.ID, forged bool) (list []replication.SnapshotCopy) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, x := range s.disk.snapshotsOf(of) {
+	for _, x := range s.disk.list(of, forged) {
 		list = append(list, &localSnapshot{localCopy{s, x.id}, x})
 	}
 	return list

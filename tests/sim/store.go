@@ -432,6 +432,8 @@ func (c *localCopy) AdmitRollback(vol.ID) error            { return nil }
 func (c *localCopy) Admit(vol.BlockNo, []dedup.Block) bool { return true }
 func (c *localCopy) Grows(vol.BlockNo, []dedup.Block) bool { return false }
 func (c *localCopy) Unreadable(vol.BlockNo, uint32) bool   { return false }
+func (c *localCopy) Reserved() bool                        { return false }
+func (c *localCopy) SnapshotTakes() int64                  { return 0 }
 
 func (c *localCopy) TryRead(off uint64, dst []byte) bool {
 	return c.s.w.storeRandom.chance(0.5) && c.read(off, dst) == nil
