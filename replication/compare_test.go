@@ -60,3 +60,51 @@ func TestCheckBesideContent(t *testing.T) {
 		t.Errorf("%+v, %v", res.Replicas, err)
 	}
 }
+
+// fleetingPool deletes its oldest snapshot when that has listed its chunks.
+type fleetingPool struct{ Pool }
+
+func (p fleetingPool) Snapshots(of vol.ID) []SnapshotCopy {
+	list := p.Pool.Snapshots(of)
+	if len(list) > 1 {
+		list[0] = fleetingSnapshot{list[0], p.Pool}
+	}
+	return list
+}
+
+type fleetingSnapshot struct {
+	SnapshotCopy
+	pool Pool
+}
+
+func (x fleetingSnapshot) ChangedChunks(ctx context.Context, since vol.Seq) ([]uint32, error) {
+	list, err := x.SnapshotCopy.ChangedChunks(ctx, since)
+	return list, errors.Join(err, x.pool.DeleteSnapshot(ctx, x.ID()))
+}
+
+// TestCheckBesideDeletion: a snapshot is deleted while it is compared. Its chunks are compared in the next one.
+func TestCheckBesideDeletion(t *testing.T) {
+	t.Parallel()
+	const deleted, other vol.ID = 71, 72
+	b := newBench(t)
+	b.wrap = func(_ NodeID, p Pool) Pool { return fleetingPool{p} }
+	a, c := b.pair(4 << 20)
+	ctx, pool := t.Context(), c.pool
+	a.write(t, 0, pattern(1, blockSize))
+	if err := errors.Join(a.Volume(1).TakeSnapshot(ctx, deleted), a.Volume(1).TakeSnapshot(ctx, other)); err != nil {
+		t.Fatal(err)
+	}
+	a.write(t, 0, pattern(2, blockSize))
+	point := pool.Snapshot(other).Point()
+	if err := pool.DeleteSnapshot(ctx, other); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "the snapshot is there again, with newer content", func() bool {
+		return errors.Join(pool.ForgeSnapshot(ctx, other, 1, 1, 1024), pool.SealSnapshot(ctx, other, point)) == nil
+	})
+	res, err := a.Volume(1).Check(ctx, nil)
+	want := []CheckReplica{{Node: 2, Snapshots: []vol.ID{other}}}
+	if err != nil || !reflect.DeepEqual(res.Replicas, want) {
+		t.Errorf("%+v, %v", res.Replicas, err)
+	}
+}
