@@ -47,7 +47,7 @@ func (v *Volume) Admit(start vol.BlockNo, blocks []dedup.Block) bool {
 	return add == 0 && edges == 0 || min(over, add)+edges*format.PageSize <= freed
 }
 
-// ReadOld reads the metadata on which Admit and Grows depend for an overwrite of a range.
+// ReadOld reads the metadata on which Admit, AdmitUnmap, Grows and Kept depend for a range.
 func (v *Volume) ReadOld(ctx context.Context, start vol.BlockNo, count uint32) error {
 	s := v.s
 	err := v.Fingerprints(ctx, start, make([]dedup.Fingerprint, count))

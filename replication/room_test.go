@@ -403,3 +403,42 @@ func TestOverwriteUnknownBlocks(t *testing.T) {
 		}
 	}
 }
+
+// TestFullPeerUnknownMap: the pool of a replica is full, clones exist, and the owner has its map on disk only. It takes
+// changes that free as much as they need, and refuses those of what the clones share.
+func TestFullPeerUnknownMap(t *testing.T) {
+	t.Parallel()
+	const span, size = 1 << 30, 64 << 10 // of an inner page of the map, and of a change
+	b, pool := newBench(t), &keeping{}
+	b.wrapPool(2, func(p Pool) Pool { pool.Pool = p; return pool })
+	_, start, _ := b.onDisks(2)
+	a, _ := b.pairBy(start, 5*span)
+	for i := range uint64(4) {
+		a.write(t, i*span, pattern(i, size))
+	}
+	a.serve(t, Request{Op: OpClone, Off: 4 * span, Len: leafBlocks * blockSize, Source: 1})
+	b.stopAll()
+	pool.full.Store(true)
+	start(1)
+	start(2)
+	a = b.owner(1)
+	b.inSync(1, 2)
+	eventually(t, "the owner hears that the pool is full", func() bool {
+		return (*a.peers.Load())[2].room.Load() < 1<<20
+	})
+	for _, c := range []struct {
+		Request
+		want error
+	}{
+		{Request{Op: OpWrite, Off: span, Data: pattern(9, size)}, nil},
+		{Request{Op: OpWrite, Off: 2 * span, Data: make([]byte, size)}, nil},
+		{Request{Op: OpUnmap, Off: 3 * span}, nil},
+		{Request{Op: OpUnmap, Off: 4 * span}, ErrNoSpace},
+		{Request{Op: OpWrite, Off: 0, Data: pattern(10, size)}, ErrNoSpace},
+	} {
+		c.Len = size
+		if err := a.do(&c.Request); err != c.want {
+			t.Errorf("operation %d at %#x: %v", c.Op, c.Off, err)
+		}
+	}
+}

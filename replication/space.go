@@ -26,10 +26,12 @@ const roomMargin = 8 << 20
 // clone refers to the range.
 func (s *space) mayUnmap(start vol.BlockNo, count uint32) bool {
 	c := s.copy.Load()
-	if c == nil || !c.Kept(start, count) {
+	may := func() bool { return !c.Kept(start, count) || c.AdmitUnmap(start, count) && s.othersHaveRoom() }
+	if c == nil || may() {
 		return true
 	}
-	return s.admit(c.AdmitUnmap(start, count) && s.othersHaveRoom())
+	s.readOld(c, start, count) // it may fail: damaged metadata is no reason to refuse an unmap
+	return s.admit(may())
 }
 
 // hasRoom returns true if there is room for w's new data, and counts a refusal if not.
@@ -47,11 +49,11 @@ func (s *space) fits(w *work) bool {
 	if c == nil {
 		return len(w.buf) == 0
 	}
-	kept := c.Kept(w.op.Start, uint32(len(w.op.Blocks)))
-	if len(w.buf) == 0 && !kept {
+	start, count := w.op.Start, uint32(len(w.op.Blocks))
+	if !c.Kept(start, count) && len(w.buf) == 0 {
 		return true
 	}
-	if !c.Admit(w.op.Start, w.op.Blocks) && !(s.readOld(c, w) && c.Admit(w.op.Start, w.op.Blocks)) {
+	if !c.Admit(start, w.op.Blocks) && !(s.readOld(c, start, count) && c.Admit(start, w.op.Blocks)) {
 		return false
 	}
 	if c.Reserved() {
@@ -65,17 +67,17 @@ func (s *space) fits(w *work) bool {
 			continue
 		}
 		// The copies are equal, so an overwrite frees as much there as here.
-		if kept || !s.readOld(c, w) || c.Grows(w.op.Start, w.op.Blocks) {
+		if !s.readOld(c, start, count) || c.Kept(start, count) || c.Grows(start, w.op.Blocks) {
 			return false
 		}
 	}
 	return true
 }
 
-// readOld brings the metadata of the blocks that w overwrites into RAM, and returns true if that worked. In a full pool
-// the room for w depends on them.
-func (s *space) readOld(c Copy, w *work) bool {
-	return c.ReadOld(s.ctx, w.op.Start, uint32(len(w.op.Blocks))) == nil
+// readOld brings the metadata of a range into RAM, and returns true if that worked. In a full pool the room for a
+// change depends on it, and what is not in RAM counts against the change.
+func (s *space) readOld(c Copy, start vol.BlockNo, count uint32) bool {
+	return c.ReadOld(s.ctx, start, count) == nil
 }
 
 // still returns ErrNoSpace if w had to wait for its range and this node's pool has no room for it any more. Each write
