@@ -53,13 +53,13 @@ UNRACED := TestNoAllocation TestWriteAllocates TestForwardedWriteAllocates TestB
 	TestResyncOfWhatMoved TestChunkList TestCutWhileFilled TestMapGone TestMetadataGone TestUnreadableMetadata TestSole \
 	TestSoleMissed TestSnapshotsMissed TestSnapshotsAgainstModel TestCloneAgainstModel TestReadOfBadStretch \
 	TestCutIsOneMoment TestResyncShare TestRotatingResync TestLostDiskRate TestScatteredRefused \
-	TestTourBytes TestEachBlockOnce TestBadDiskAgainstModel
+	TestTourBytes TestEachBlockOnce
 UNRACED_PATTERN  = ($(shell echo $(UNRACED) | tr ' ' '|'))\b
 UNRACED_PACKAGES = $(shell grep -rlE '^func $(UNRACED_PATTERN)' $(PROMPT_PACKAGES:/...=) | xargs dirname | sort -u)
 # The packages that neither the detector nor lint tests.
 PLAIN_PACKAGES   = $(filter-out $(shell $(GO) list -f '{{.Dir}}' $(RACE_PACKAGES) ./tests/edges),$(shell $(GO) list -f '{{.Dir}}' ./...))
 
-.PHONY: help build demo test test-tools test-prompt test-lint test-sim beside lint format vulnerabilities unit race fuzz sim sim-short sim-test sim-race sim-hours mutants e2e e2e-short e2e-upgrade conformance guest screenshots kills crash models rot bench bench-ha bench-space bench-open bench-budget bench-64t bench-snapshots bench-writes bench-beside bench-tiers bench-stripes bench-backups bench-corpus soak package package-test manuals install gen clean FORCE
+.PHONY: help build demo test test-tools test-prompt test-lint test-sim beside lint format vulnerabilities unit race fuzz sim sim-short sim-test sim-race sim-hours ordeal mutants e2e e2e-short e2e-upgrade conformance guest screenshots kills crash models rot bench bench-ha bench-space bench-open bench-budget bench-64t bench-snapshots bench-writes bench-beside bench-tiers bench-stripes bench-backups bench-corpus soak package package-test manuals install gen clean FORCE
 
 ## build: the one binary, bin/twinsan
 build: bin/twinsan
@@ -113,13 +113,14 @@ beside:
 test-sim:
 	$(MAKE) --no-print-directory sim-short
 	$(MAKE) --no-print-directory mutants
+	$(MAKE) --no-print-directory ordeal SEED=1 SEEDS=12
 
 ## lint: gofmt, 120 columns, go vet, staticcheck, allowed imports; warnings are errors
 # "go tool" would compile the standard library once more, with flags of its own.
 lint: format
 	$(GO) vet -tags invariants,e2e $(PACKAGES)
-	$(GO) vet -tags invariants,simruntime ./tests/sim/...
-	GOGC=400 GOMEMLIMIT=4GiB $(GO) run honnef.co/go/tools/cmd/staticcheck -tags invariants,e2e $(PACKAGES)
+	$(GO) vet -tags invariants,simruntime ./tests/sim/... ./replication
+	GOGC=400 GOMEMLIMIT=4GiB $(GO) run honnef.co/go/tools/cmd/staticcheck -tags invariants,e2e,simruntime $(PACKAGES)
 	$(GO) test ./tests/edges
 
 # The part of lint that takes no time.
@@ -171,6 +172,10 @@ sim-race:
 	tests/install.sh race
 	CGO_ENABLED=1 GORACE='$(DETECTOR) $(GORACE)' $(GO) test -race -count 1 -timeout 0 ./tests/sim -run '^TestSeeds$$' \
 		-sim.seeds $(SEEDS) -sim.seed $(SEED) -sim.length $(LENGTH) $(if $(HARD),-sim.hard)
+
+## ordeal: nodes with real stores in virtual time, SEEDS of them from SEED; STORY=1 tells what happens
+ordeal:
+	tests/ordeal.sh $(SEED) $(SEEDS) $(if $(STORY),-test.v)
 
 ## sim-hours: fresh seeds in the background until it is stopped, or for LIMIT=8h; it goes on where it was
 sim-hours:

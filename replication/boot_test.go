@@ -276,7 +276,7 @@ func TestRestoredUnnoticed(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
 	b.timing.Drop, b.timing.Evict, b.timing.HeadStart = time.Hour, time.Hour, time.Hour
-	b.wire = func(_ NodeID, c net.Conn) net.Conn { return &unreset{Conn: c, closed: make(chan struct{})} }
+	b.wire = func(_, _ NodeID, c net.Conn) net.Conn { return &unreset{Conn: c, closed: make(chan struct{})} }
 	dir := t.TempDir()
 	path, old := filepath.Join(dir, "b"), filepath.Join(dir, "old")
 	c := b.startOn(2, path, true)

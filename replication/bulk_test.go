@@ -185,7 +185,7 @@ func TestLinkBreaksInWindow(t *testing.T) {
 	b := newBench(t)
 	breaks := []int64{3 << 20, 9<<20 + 12345, 1 << 20, 20 << 20}
 	var dialled atomic.Int32
-	b.wire = func(from NodeID, c net.Conn) net.Conn {
+	b.wire = func(from, _ NodeID, c net.Conn) net.Conn {
 		n := int(dialled.Add(1)) - 1
 		if from != 1 || n >= len(breaks)*2 {
 			return c

@@ -497,7 +497,7 @@ func TestLenderStandsStill(t *testing.T) {
 	b.timing = quick
 	var still atomic.Bool
 	end := make(chan struct{})
-	b.wire = func(from NodeID, c net.Conn) net.Conn { return newFrozen(c, &still, end) }
+	b.wire = func(from, _ NodeID, c net.Conn) net.Conn { return newFrozen(c, &still, end) }
 	a, _ := b.pair(4 << 20)
 	b.createAs(2, 4<<20, 2)
 	b.inSyncAs(2, 1, 2)

@@ -35,7 +35,7 @@ func TestStrictReads(t *testing.T) {
 			b.timing.Lease, b.timing.Grace, b.timing.Evict, b.timing.Drop = time.Minute, 70*time.Second, time.Minute,
 				time.Minute
 			var g dam
-			b.wire = func(from NodeID, c net.Conn) net.Conn {
+			b.wire = func(from, _ NodeID, c net.Conn) net.Conn {
 				if from == 1 {
 					return dammedConn{c, &g}
 				}

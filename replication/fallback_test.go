@@ -20,7 +20,7 @@ func halfFilled(t *testing.T) (b *bench, c *testNode, path string, old image) {
 	var cut atomic.Bool
 	var left fuse // of all connections of the owner, from then on
 	left.left.Store(10 << 20)
-	b.wire = func(from NodeID, c net.Conn) net.Conn {
+	b.wire = func(from, _ NodeID, c net.Conn) net.Conn {
 		if from != 1 || !cut.Load() {
 			return c
 		}

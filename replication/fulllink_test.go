@@ -26,7 +26,7 @@ func TestFullLink(t *testing.T) {
 				const piece, rate, quiet = 256 << 10, 4 << 20, vol.ID(2)
 				b := newBench(t)
 				b.inVirtualTime()
-				b.wire = func(_ NodeID, conn net.Conn) net.Conn { return paced{conn, bytesPerSecond(rate)} }
+				b.wire = func(_, _ NodeID, conn net.Conn) net.Conn { return paced{conn, bytesPerSecond(rate)} }
 				_, start, _ := b.onDisks(2)
 				a, other := b.pairBy(start, 64*piece)
 				defer b.stopAll()
@@ -74,7 +74,7 @@ func flooded(t *testing.T, rate *atomic.Int64, filled bool) (b *bench, owner *te
 	const writes, piece = 48, 256 << 10
 	b, hosts = newBench(t), &sync.WaitGroup{}
 	b.inVirtualTime()
-	b.wire = func(_ NodeID, conn net.Conn) net.Conn { return paced{conn, rate} }
+	b.wire = func(_, _ NodeID, conn net.Conn) net.Conn { return paced{conn, rate} }
 	_, start, _ := b.onDisks(2)
 	owner, other := b.pairBy(start, 32<<20)
 	if filled {
@@ -135,7 +135,7 @@ func TestShortBesideLongReads(t *testing.T) {
 		const reads, piece = 48, 256 << 10
 		b := newBench(t)
 		b.inVirtualTime()
-		b.wire = func(_ NodeID, conn net.Conn) net.Conn { return paced{conn, bytesPerSecond(16 << 20)} }
+		b.wire = func(_, _ NodeID, conn net.Conn) net.Conn { return paced{conn, bytesPerSecond(16 << 20)} }
 		_, start, _ := b.onDisks(2)
 		owner, other := b.pairBy(start, piece)
 		defer b.stopAll()

@@ -174,7 +174,7 @@ func TestReducedTooLong(t *testing.T) {
 func TestBusyAfterTheEnd(t *testing.T) {
 	b := newBench(t)
 	var g dam
-	b.wire = func(from NodeID, c net.Conn) net.Conn {
+	b.wire = func(from, _ NodeID, c net.Conn) net.Conn {
 		if from == 2 {
 			return dammedConn{c, &g}
 		}

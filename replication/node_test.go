@@ -134,7 +134,7 @@ type bench struct {
 	events  map[NodeID][]string                // codes
 	told    func(id NodeID, code, text string) // is called with each event, or nil
 	// wire is put on each connection that a node dials, or nil.
-	wire func(from NodeID, c net.Conn) net.Conn
+	wire func(from, to NodeID, c net.Conn) net.Conn
 	// failed is called when the store of a node has failed; nil: that fails the test.
 	failed func(n *testNode, err error)
 	// refused is called before a node hears that it cannot reach another one, or nil.
@@ -236,7 +236,7 @@ func (d tcp) Dial(ctx context.Context, n NodeID) (net.Conn, error) {
 		return nil, err
 	}
 	if d.b.wire != nil {
-		c = d.b.wire(d.me, c)
+		c = d.b.wire(d.me, n, c)
 	}
 	if d.b.tls != nil {
 		c = tls.Client(Records(c), d.b.tls)

@@ -169,10 +169,8 @@ func TestOneStalls(t *testing.T) {
 	b.members = []NodeID{1, 2, 3}
 	var who atomic.Pointer[string]
 	open := make(chan struct{})
-	b.wire = func(from NodeID, c net.Conn) net.Conn {
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		if from == 1 && c.RemoteAddr().String() == b.addrs[3] {
+	b.wire = func(from, to NodeID, c net.Conn) net.Conn {
+		if from == 1 && to == 3 {
 			return choked{c, &who, open}
 		}
 		return c
@@ -252,10 +250,8 @@ func TestOneStandsStill(t *testing.T) {
 	b.members = []NodeID{1, 2, 3}
 	var still atomic.Bool
 	end := make(chan struct{})
-	b.wire = func(from NodeID, c net.Conn) net.Conn {
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		if from == 3 || c.RemoteAddr().String() == b.addrs[3] {
+	b.wire = func(from, to NodeID, c net.Conn) net.Conn {
+		if from == 3 || to == 3 {
 			return newFrozen(c, &still, end)
 		}
 		return c
@@ -356,7 +352,7 @@ func filledStandsStill(t *testing.T, disk bool) {
 	if disk {
 		b.wrap = func(_ NodeID, p Pool) Pool { return unstoring{p, &still, end} }
 	} else {
-		b.wire = func(from NodeID, c net.Conn) net.Conn {
+		b.wire = func(from, _ NodeID, c net.Conn) net.Conn {
 			f := newFrozen(c, &still, end)
 			if from == 1 {
 				return lastChunk{f}

@@ -50,7 +50,7 @@ func TestBitFlipsBetweenNodes(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
 	var next atomic.Pointer[flip]
-	b.wire = func(from NodeID, c net.Conn) net.Conn { return flipping{c, from, &next} }
+	b.wire = func(from, _ NodeID, c net.Conn) net.Conn { return flipping{c, from, &next} }
 	a, c := b.pair(4 << 20)
 	epoch := b.record().Epoch
 	for _, fromEnd := range []int{1000, blockSize + 1} { // in the data, and in what describes it

@@ -14,19 +14,22 @@ import (
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/replication/wire"
+	"github.com/twinsan/twinsan/vol"
 )
 
 // amend changes a volume's record as an administrator does.
-func (b *bench) amend(f func(*Record)) {
+func (b *bench) amend(f func(*Record)) { b.amendAs(1, f) }
+
+func (b *bench) amendAs(id vol.ID, f func(*Record)) {
 	b.court.mu.Lock()
 	defer b.court.mu.Unlock()
-	r := b.court.records[1]
+	r := b.court.records[id]
 	r.Replicas, r.InSync = slices.Clone(r.Replicas), slices.Clone(r.InSync)
 	f(&r)
 	if r.Epoch > 1 {
 		r.Epoch++
 	}
-	b.court.records[1] = r
+	b.court.records[id] = r
 	b.court.tell()
 }
 

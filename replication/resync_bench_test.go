@@ -93,7 +93,7 @@ func BenchmarkResync(b *testing.B) {
 				l.timing, l.tls = Timing{}, mutual(b)
 				if c.line > 0 {
 					// Requests of a node and their answers run over the connection that it dials.
-					l.wire = func(from NodeID, conn net.Conn) net.Conn {
+					l.wire = func(from, _ NodeID, conn net.Conn) net.Conn {
 						if from == 1 {
 							conn = line.Put(conn)
 						}

@@ -65,7 +65,7 @@ func (b *bench) inVirtualTime() {
 // behind is inVirtualTime, and the links of node 1 go through a line.
 func (b *bench) behind(line *lab.Line) {
 	b.inVirtualTime()
-	b.wire = func(from NodeID, conn net.Conn) net.Conn {
+	b.wire = func(from, _ NodeID, conn net.Conn) net.Conn {
 		if from == 1 {
 			conn = line.Put(conn)
 		}

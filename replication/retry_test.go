@@ -47,7 +47,7 @@ func TestBadLink(t *testing.T) {
 				b := newBench(t)
 				b.inVirtualTime()
 				var bad atomic.Bool
-				b.wire = func(_ NodeID, conn net.Conn) net.Conn {
+				b.wire = func(_, _ NodeID, conn net.Conn) net.Conn {
 					return &blackHole{Conn: conn, loses: func(size, before int) bool {
 						return bad.Load() && c.loses(size, before)
 					}}

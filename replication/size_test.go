@@ -14,12 +14,14 @@ import (
 )
 
 // resize records another size of volume 1, and tells some nodes.
-func (b *bench) resize(size uint64, tell ...NodeID) {
+func (b *bench) resize(size uint64, tell ...NodeID) { b.resizeAs(1, size, tell...) }
+
+func (b *bench) resizeAs(id vol.ID, size uint64, tell ...NodeID) {
 	b.court.mu.Lock()
 	defer b.court.mu.Unlock()
-	r := b.court.records[1]
+	r := b.court.records[id]
 	r.SizeBytes = size
-	b.court.records[1] = r
+	b.court.records[id] = r
 	b.court.tell(tell...)
 }
 

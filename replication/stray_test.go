@@ -64,10 +64,8 @@ func TestForwarderStandsStill(t *testing.T) {
 	b.members = []NodeID{1, 2, 3}
 	var still atomic.Bool
 	end := make(chan struct{})
-	b.wire = func(from NodeID, c net.Conn) net.Conn {
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		if from == 1 && c.RemoteAddr().String() == b.addrs[3] {
+	b.wire = func(from, to NodeID, c net.Conn) net.Conn {
+		if from == 1 && to == 3 {
 			return newFrozen(c, &still, end)
 		}
 		return c

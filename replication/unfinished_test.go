@@ -23,7 +23,7 @@ func TestResyncGoesOn(t *testing.T) {
 		var cut atomic.Bool
 		var left fuse // of all connections of the owner while cut is set
 		left.left.Store(30 << 20)
-		b.wire = func(from NodeID, c net.Conn) net.Conn {
+		b.wire = func(from, _ NodeID, c net.Conn) net.Conn {
 			if from != 1 || !cut.Load() {
 				return c
 			}
@@ -84,7 +84,7 @@ func TestMissedGoOn(t *testing.T) {
 	b := newBench(t)
 	var left fuse
 	left.left.Store(math.MaxInt64)
-	b.wire = func(from NodeID, c net.Conn) net.Conn {
+	b.wire = func(from, _ NodeID, c net.Conn) net.Conn {
 		if from != 1 {
 			return c
 		}
