@@ -1,6 +1,7 @@
 package pages
 
 import (
+	"slices"
 	"time"
 
 	"github.com/twinsan/twinsan/lsfs/device"
@@ -26,12 +27,27 @@ type Disks interface {
 // faultsMax bounds the calls of Fault that read at the same time. Further ones wait (BOUNDED).
 const faultsMax = 64
 
+// faulters is what the calls of Fault share.
+type faulters struct {
+	buffers  chan []byte // parts of mem
+	mem      []byte
+	failures failures
+}
+
+func (f *faulters) init() {
+	f.buffers, f.mem = make(chan []byte, faultsMax), device.AlignedBuffer(faultsMax*format.PageSize)
+	for buf := range slices.Chunk(f.mem, format.PageSize) {
+		f.buffers <- buf
+	}
+	f.failures.at = make(map[format.DirEntry]failure)
+}
+
 // Fault makes a page resident. It takes the lock itself, and reads without it. With hold the page stays in RAM until
 // the next round: then the caller has the committing role. A page that is gone or resident already is no error: the
 // caller walks again.
 func (pg *Pager) Fault(id uint32, hold bool) error {
-	buf := <-pg.buffers
-	defer func() { pg.buffers <- buf }()
+	buf := <-pg.faulters.buffers
+	defer func() { pg.faulters.buffers <- buf }()
 	for {
 		pg.mu.RLock()
 		p := pg.page(id)
@@ -81,7 +97,7 @@ func (pg *Pager) Fault(id uint32, hold bool) error {
 
 // readPage is Disks.ReadPage. awaited says that the committing role waits for the page.
 func (pg *Pager) readPage(buf []byte, e format.DirEntry, awaited bool) (moved bool, err error) {
-	if err := pg.failures.recent(e, awaited); err != nil {
+	if err := pg.faulters.failures.recent(e, awaited); err != nil {
 		return false, err
 	}
 	if awaited {
@@ -91,7 +107,7 @@ func (pg *Pager) readPage(buf []byte, e format.DirEntry, awaited bool) (moved bo
 	}
 	began := time.Now()
 	moved, err = pg.disks.ReadPage(buf, e)
-	pg.failures.note(e, began, err)
+	pg.faulters.failures.note(e, began, err)
 	return moved, err
 }
 

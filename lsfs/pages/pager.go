@@ -79,28 +79,22 @@ type Pager struct {
 	crowd    atomic.Uint32 // highest number of parents that a page ever had
 	nReads   atomic.Int64
 
-	buffers   chan []byte // for Fault
-	bufferMem []byte
-	many      *many      // for FaultAll; nil until its first call
-	fetchers  chan *many // for Fetch; each is nil until its first use
-	awaited   awaited
-	failures  failures
+	faulters faulters
+	many     *many      // for FaultAll; nil until its first call
+	fetchers chan *many // for Fetch; each is nil until its first use
+	awaited  awaited
 }
 
 // New makes a pager without pages. mu is the lock that guards it, bytes the RAM for its frames. The caller
 // closes it.
 func New(mu *sync.RWMutex, disks Disks, bytes int64) *Pager {
-	pg := &Pager{mu: mu, disks: disks, buffers: make(chan []byte, faultsMax), fetchers: make(chan *many, fetchersMax)}
+	pg := &Pager{mu: mu, disks: disks, fetchers: make(chan *many, fetchersMax)}
 	for range fetchersMax {
 		pg.fetchers <- nil
 	}
-	pg.failures.at = make(map[format.DirEntry]failure)
+	pg.faulters.init()
 	pg.awaited.single = []*device.Read{&pg.awaited.page}
 	pg.SetBytes(bytes)
-	pg.bufferMem = device.AlignedBuffer(cap(pg.buffers) * format.PageSize)
-	for i := range cap(pg.buffers) {
-		pg.buffers <- pg.bufferMem[i*format.PageSize:][:format.PageSize:format.PageSize]
-	}
 	pg.clear()
 	return pg
 }
@@ -132,7 +126,7 @@ func (pg *Pager) Reset() {
 func (pg *Pager) Close() {
 	pg.frames.free()
 	pg.table.free()
-	device.FreeAligned(pg.bufferMem)
+	device.FreeAligned(pg.faulters.mem)
 	pg.many.free()
 	for range len(pg.fetchers) {
 		(<-pg.fetchers).free()
