@@ -222,7 +222,7 @@ func TestLostCapacityDoesNotFit(t *testing.T) {
 	// Overwriting a missing block frees nothing. Only a write that was admitted before may exceed the limit.
 	op := o.write(1, o.seq+1, overfullBlocks*2/3, noise(1<<40))
 	if err := o.do(op); v.Admit(op.Start, op.Blocks) || !errors.Is(err, ErrNoSpace) {
-		t.Fatalf("a missing block is replaced: %v", err)
+		t.Fatalf("a missing block is replaced: %v; the room was %+v, and is %+v", err, r, o.s.Room())
 	}
 	op.Admitted = true
 	o.must(op)
