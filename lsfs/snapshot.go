@@ -111,7 +111,7 @@ func (n *Snapshot) unsealed() bool {
 // volumes and then of their points.
 func (s *Store) Snapshots(of vol.ID) []*Snapshot { return s.snapshotsOf(of, (*Snapshot).listed) }
 
-// Forgeries is Snapshots for those that are being forged.
+// Forgeries lists the snapshots of a volume that are being forged, or those of all volumes when of is 0.
 func (s *Store) Forgeries(of vol.ID) []*Snapshot { return s.snapshotsOf(of, (*Snapshot).unsealed) }
 
 func (s *state) snapshotsOf(of vol.ID, match func(*Snapshot) bool) []*Snapshot {

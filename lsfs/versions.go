@@ -52,7 +52,7 @@ func (v *Volume) lowest() (floor vol.Seq, chunks uint64, err error) {
 }
 
 // ChunkVersions fills dst with the versions of the chunks from first on: the sequence of the last operation that
-// touched each, 0 for none. In place of an unknown version it gives one that is high enough for another copy.
+// touched each, 0 for none. For an unknown version it returns the number after the newest operation.
 func (v *Volume) ChunkVersions(ctx context.Context, first uint32, dst []vol.Seq) error {
 	clear(dst)
 	err := v.eachVersion(ctx, uint64(first), uint64(first)+uint64(len(dst)), func(chunk uint32, version vol.Seq) {

@@ -30,6 +30,21 @@ func TestCheckGivenUp(t *testing.T) {
 	}
 }
 
+// forge makes a snapshot of what this node's copy of volume 1 holds now.
+func (n *testNode) forge(ctx context.Context, id vol.ID, point vol.OpID) error {
+	return errors.Join(n.pool.ForgeSnapshot(ctx, id, 1, 1, n.pool.Copy(1).Blocks()), n.pool.SealSnapshot(ctx, id, point))
+}
+
+// falsify gives this node's copy of a snapshot the present content of volume 1.
+func (n *testNode) falsify(t *testing.T, id vol.ID) {
+	t.Helper()
+	point := n.pool.Snapshot(id).Point()
+	if err := n.pool.DeleteSnapshot(t.Context(), id); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "the snapshot is there again", func() bool { return n.forge(t.Context(), id, point) == nil })
+}
+
 // TestCheckBesideContent: copies have the same blocks, and differ in their ordered state and in their snapshots. A
 // check names the state, and each snapshot that is missing, has other content, or is too many.
 func TestCheckBesideContent(t *testing.T) {
@@ -46,14 +61,11 @@ func TestCheckBesideContent(t *testing.T) {
 	a.write(t, 0, pattern(1, 4096))
 	ctx, pool := t.Context(), c.pool
 	point := pool.Snapshot(other).Point()
-	forge := func(id vol.ID) error {
-		return errors.Join(pool.ForgeSnapshot(ctx, id, 1, 1, 1024), pool.SealSnapshot(ctx, id, point))
-	}
-	if err := errors.Join(pool.DeleteSnapshot(ctx, missing), pool.DeleteSnapshot(ctx, other), forge(surplus),
+	if err := errors.Join(pool.DeleteSnapshot(ctx, missing), c.forge(ctx, surplus, point),
 		c.store.Volume(1).UpdateMeta(ctx, func(m *lsfs.Meta) { m.State = make([]byte, 20) })); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the snapshot is there again, with newer content", func() bool { return forge(other) == nil })
+	c.falsify(t, other)
 	res, err := a.Volume(1).Check(ctx, nil)
 	want := []CheckReplica{{Node: 2, State: true, Snapshots: []vol.ID{missing, surplus, other}}}
 	if err != nil || !reflect.DeepEqual(res.Replicas, want) {
@@ -89,19 +101,13 @@ func TestCheckBesideDeletion(t *testing.T) {
 	b := newBench(t)
 	b.wrap = func(_ NodeID, p Pool) Pool { return fleetingPool{p} }
 	a, c := b.pair(4 << 20)
-	ctx, pool := t.Context(), c.pool
+	ctx := t.Context()
 	a.write(t, 0, pattern(1, blockSize))
 	if err := errors.Join(a.Volume(1).TakeSnapshot(ctx, deleted), a.Volume(1).TakeSnapshot(ctx, other)); err != nil {
 		t.Fatal(err)
 	}
 	a.write(t, 0, pattern(2, blockSize))
-	point := pool.Snapshot(other).Point()
-	if err := pool.DeleteSnapshot(ctx, other); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "the snapshot is there again, with newer content", func() bool {
-		return errors.Join(pool.ForgeSnapshot(ctx, other, 1, 1, 1024), pool.SealSnapshot(ctx, other, point)) == nil
-	})
+	c.falsify(t, other)
 	res, err := a.Volume(1).Check(ctx, nil)
 	want := []CheckReplica{{Node: 2, Snapshots: []vol.ID{other}}}
 	if err != nil || !reflect.DeepEqual(res.Replicas, want) {

@@ -248,8 +248,8 @@ func TestForgeryWhileRolledBack(t *testing.T) {
 	}
 }
 
-// TestHalfForged (Y7): an attempt has left a snapshot half forged. It goes with the snapshot's record, and when the next
-// attempt begins.
+// TestHalfForged (Y7): an attempt has left a snapshot half forged. It goes with the snapshot's record, and when the
+// next attempt begins.
 func TestHalfForged(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)

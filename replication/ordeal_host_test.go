@@ -224,7 +224,7 @@ func (h *host) send(c claim, r Request) error {
 			copy(into, read)
 		}
 	case <-p.dead:
-		pause(h.ctx, 2*time.Second) // what it has forwarded is too old then (Z1, Z3)
+		pause(h.ctx, 2*time.Second) // until requests that it has forwarded have expired (Z1, Z3)
 	case <-time.After(2 * time.Minute):
 		h.failf("operation %d of %v through node %d has no answer", r.Op, c, p.self)
 	case <-h.ctx.Done():

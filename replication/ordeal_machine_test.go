@@ -312,7 +312,8 @@ func (m *machine) supervise() {
 			continue
 		}
 		if o.ram {
-			o.within(10*time.Second, func() bool { return !o.counts(m.id) }) // else it may own what it has lost (W6)
+			// Wait until the node is out of sync: it has lost the writes in its RAM, and must not become owner (W6).
+			o.within(10*time.Second, func() bool { return !o.counts(m.id) })
 		}
 		replace := m.harmWhileDown(r)
 		if !o.sleep(r, time.Second<<r.IntN(4)) {

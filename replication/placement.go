@@ -89,7 +89,8 @@ func (v *Volume) prepareCopy(rec Record) bool {
 		c = nil
 	}
 	if c == nil && !inSync {
-		// A new replica is filled with its snapshots too. Those of an earlier one outlive it for some seconds.
+		// A new replica is filled with its snapshots too. Those of an earlier one, and its fallback, outlive it for
+		// some seconds.
 		if err := v.copy.filling.dropSnapshots(v.node.ctx, v.node.pool.Snapshots(v.id)...); err != nil {
 			v.log.Error("cannot delete the snapshots of the old copy", "err", err)
 			return false

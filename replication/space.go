@@ -74,8 +74,8 @@ func (s *space) fits(w *work) bool {
 	return true
 }
 
-// readOld brings the metadata of a range into RAM, and returns true if that worked. In a full pool the room for a
-// change depends on it, and what is not in RAM counts against the change.
+// readOld brings the metadata of a range into RAM, and returns true if that worked. A full pool needs it to tell
+// whether a change frees enough room.
 func (s *space) readOld(c Copy, start vol.BlockNo, count uint32) bool {
 	return c.ReadOld(s.ctx, start, count) == nil
 }

@@ -95,7 +95,8 @@ func (pg *Pager) Fault(id uint32, hold bool) error {
 	}
 }
 
-// readPage is Disks.ReadPage. awaited says that the committing role waits for the page.
+// readPage reads a page from its disk, or returns the error of a recent slow failure. awaited says that the committing
+// role waits for the page.
 func (pg *Pager) readPage(buf []byte, e format.DirEntry, awaited bool) (moved bool, err error) {
 	if err := pg.faulters.failures.recent(e, awaited); err != nil {
 		return false, err
