@@ -41,6 +41,7 @@ type cleaner struct {
 type cleanStore interface {
 	levels() levels
 	roomToClean(n uint32) bool
+	frees() bool
 	reclaimable() bool
 	Room() Room
 	askCheckpoint()
@@ -152,7 +153,7 @@ func (c *cleaner) step() bool {
 			return true
 		}
 	}
-	if coming == 0 && !c.store.levels().short() {
+	if !c.store.frees() && !c.store.levels().short() {
 		return false
 	}
 	// Only checkpoints can free space now.

@@ -7,8 +7,11 @@ import (
 	"math/rand/v2"
 	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/twinsan/twinsan/dedup"
+	"github.com/twinsan/twinsan/lsfs/device/devicetest"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -29,11 +32,13 @@ type edge struct {
 
 // newEdge fills a share of a new pool with blocks that compress to about so many bytes.
 func newEdge(t *testing.T, blockBytes int, share float64) *edge {
-	const seed = 1
-	r := newRig(t, seed, 40<<20)
+	return newEdgeOn(t, newRig(t, 1, 40<<20), blockBytes, share)
+}
+
+func newEdgeOn(t *testing.T, r *rig, blockBytes int, share float64) *edge {
 	r.opts = func(c *Config) { c.ScrubInterval, c.MergeInterval, c.ReadAhead = -1, -1, -1 }
 	r.configure()
-	e := &edge{Store: r.start(), t: t, rng: rand.New(rand.NewPCG(seed, 8)), words: blockBytes / 8}
+	e := &edge{Store: r.start(), t: t, rng: rand.New(rand.NewPCG(1, 8)), words: blockBytes / 8}
 	t.Cleanup(func() { mustClose(t, e.Store) })
 	mustCreate(t, e.Store, 1, 256<<10)
 	e.client = newClient(t, e.Store)
@@ -84,6 +89,15 @@ func (e *edge) mustCommit() {
 	e.t.Helper()
 	if err := e.commit(); err != nil {
 		e.t.Fatalf("%v, with %d free segments and %+v", err, e.segs.Free(), e.Room())
+	}
+}
+
+// beat writes one block in each of so many seconds.
+func (e *edge) beat(seconds int) {
+	for range seconds {
+		e.queueWrite(0, 1)
+		e.mustCommit()
+		time.Sleep(time.Second)
 	}
 }
 
@@ -245,4 +259,37 @@ func TestCleanerGivesUp(t *testing.T) {
 		e.mustCommit()
 	}
 	t.Fatal("the pool is not full")
+}
+
+// TestCleanerRests: few segments are free, and all garbage is that of checkpoints. The cleaner stops, since its work
+// would take checkpoints too. The heartbeats of a host do not start it again.
+func TestCleanerRests(t *testing.T) {
+	oneClient(t)
+	t.Parallel()
+	for name, c := range map[string]struct {
+		size    int64
+		segment uint32
+		share   float64
+	}{"roots between pages": {512 << 20, 1 << 20, 0.05}, "roots that fill segments": {8 << 30, 256 << 10, 1e-6}} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t, 1, c.size)
+				r.format(c.segment)
+				e := newEdgeOn(t, r, 480, c.share)
+				r.disks["disk0"].Observe(func(op devicetest.Op) {
+					if op.Kind == devicetest.Flush {
+						time.Sleep(10 * time.Millisecond)
+					}
+				})
+				e.rest()
+				takeFree(e.Store, e.reserve()+e.span()/5)
+				e.beat(30)
+				before := e.Checkpoints()
+				e.beat(30)
+				if n := e.Checkpoints() - before; n > 20 {
+					t.Errorf("%d checkpoints in 30 s, with %+v", n, core{e.Store}.levels())
+				}
+			})
+		})
+	}
 }

@@ -13,15 +13,18 @@ type victims struct {
 	store  victimStore
 	segs   *disks.Segments
 	spared disks.ID // a disk whose drain is about to begin; zero: none
+	pass   pagePass
 
 	// The result of the last scan of all segments.
-	list   []victim // best first
-	chosen time.Time
-	urgent int // so many more of the list may be taken with need
+	list    []victim // best first
+	chosen  time.Time
+	scanned uint64 // the log's clock
+	urgent  int    // so many more of the list may be taken with need
 }
 
 // victimStore is what choosing segments needs of the store.
 type victimStore interface {
+	short() bool
 	roomForBlocks(pages int64) bool
 	movedPages(live int64) int64
 	checkpoints() (cuts, done uint64)
@@ -69,6 +72,7 @@ func (v *victims) take(done uint64) (n uint32, ok bool) {
 		for ; len(v.list) > 0 && !ok; v.list, v.urgent = v.list[1:], v.urgent-1 {
 			if ok = v.segs.At(v.list[0].segment).Cleanable(done) && v.yieldsRoom(v.list[0].segment); ok {
 				n = v.list[0].segment
+				v.pass.note(v.segs.At(n), v.scanned)
 			}
 		}
 	})
@@ -78,10 +82,14 @@ func (v *victims) take(done uint64) (n uint32, ok bool) {
 // scan lists the best victims, at most limit. While no blocks can be moved it lists only segments without any: cleaning
 // those is the way to make that room.
 func (v *victims) scan(limit int, need, blocks bool, done uint64) {
-	size, clock := float64(v.segs.Bytes), float64(v.store.clock())
+	v.scanned = v.store.clock()
+	size, clock := float64(v.segs.Bytes), float64(v.scanned)
+	if v.store.short() || v.pass.began+passCommits < v.scanned {
+		v.pass = pagePass{} // while operations wait, stall bounds the work
+	}
 	rank := newRanking(limit)
 	for n, seg := range v.segs.Scan() {
-		if !seg.Cleanable(done) || !blocks && seg.Live() > 0 {
+		if !seg.Cleanable(done) || !blocks && seg.Live() > 0 || v.pass.wrote(seg) {
 			continue
 		}
 		var score float64
@@ -99,6 +107,31 @@ func (v *victims) scan(limit int, need, blocks bool, done uint64) {
 		}
 	}
 	v.list = rank.best()
+}
+
+// pagePass keeps the cleaner from moving the same pages again and again. A checkpoint leaves garbage between the pages
+// that it writes: its root and pages of the directory. Cleaning such a segment takes checkpoints, which leave as much.
+//
+// A pass begins with a victim that has only pages. It ends when pages may have died for another reason: with a victim
+// that has blocks, or after passCommits.
+type pagePass struct {
+	running bool
+	began   uint64 // by the log's clock
+}
+
+// passCommits take a second under load, and minutes with only the heartbeats of hosts.
+const passCommits = 1024
+
+// note is called for each victim.
+func (p *pagePass) note(seg *disks.Segment, clock uint64) {
+	if seg.Live() > 0 || !p.running {
+		*p = pagePass{running: seg.Live() == 0, began: clock}
+	}
+}
+
+// wrote says whether a segment has only pages, and these were written during the pass.
+func (p *pagePass) wrote(seg *disks.Segment) bool {
+	return p.running && seg.Live() == 0 && p.began <= seg.Written()
 }
 
 // yieldsRoom says whether a segment can be used again when it is empty. Cleaning a disk that is drained only takes

@@ -18,6 +18,7 @@ type scanCounter struct {
 	crowded bool
 }
 
+func (*scanCounter) short() bool                      { return false }
 func (c *scanCounter) roomForBlocks(int64) bool       { return !c.crowded }
 func (*scanCounter) movedPages(int64) int64           { return 0 }
 func (*scanCounter) checkpoints() (cuts, done uint64) { return 0, 0 }
