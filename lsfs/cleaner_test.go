@@ -296,3 +296,35 @@ func TestCleaningAheadEnds(t *testing.T) {
 		})
 	}
 }
+
+// TestPagesBehindDamagedHeader: no record tells the cleaner of these pages. They leave a disk that is drained all the
+// same, and the damage is reported.
+func TestPagesBehindDamagedHeader(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const blocks = 1000
+		r := newRig(t, 1, 16<<20, 16<<20)
+		r.cfg.ScrubInterval = -1
+		s := r.start()
+		defer mustClose(t, s)
+		v, seq := mustCreate(t, s, 1, blocks), vol.Seq(0)
+		fillNoise(newClient(t, s), &seq, blocks, 1)
+		if err := s.checkpoint(); err != nil {
+			t.Fatal(err)
+		}
+		s.mu.RLock()
+		top := s.pg.Entry(v.mapTree.Top).Addr
+		s.mu.RUnlock()
+		d, off := s.segs.Locate(format.MakeAddr(top.Segment(), commitAt(t, s, top).Offset))
+		r.disks[d.Path()].FlipBit(off, 77)
+		id := deviceAt(t, s, d.Path()).ID
+		if err := s.DrainDevice(t.Context(), id); err != nil {
+			t.Fatal(err)
+		}
+		waitDrained(t, s, id)
+		if n := s.Stats().ChecksumErrors; n != 1 {
+			t.Errorf("%d corruptions are reported", n)
+		}
+		mustCheck(t, s)
+	})
+}

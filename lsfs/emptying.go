@@ -65,6 +65,8 @@ func (c *mover) finish(n uint32, why purpose) {
 		c.segs.LetGo(format.MakeAddr(n, 0))
 	})
 	_, done := c.core.checkpoints()
+	again := false
+	c.segs.Inspect(func() { again = seg.WasCleaned() && !seg.Cleaned(done) })
 	c.packing.grouping = c.packing.eager || c.packing.from.Load() <= done
 	c.flaws = flaws{}
 	began := time.Now()
@@ -92,7 +94,8 @@ func (c *mover) finish(n uint32, why purpose) {
 	cuts, _ := c.core.checkpoints()
 	left, failed := false, c.core.Failure() != nil
 	c.segs.Change(func() {
-		left = err == nil && seg.Live() != 0 && !failed
+		// Pages leave with a checkpoint, so only a second cleaning shows that the records do not name them all.
+		left = err == nil && !failed && (seg.Live() != 0 || seg.Pages() != 0 && again)
 		seg.Clean(cuts + 1)
 		if left || err != nil && !errors.Is(err, errNoRoom) {
 			seg.GiveUp(unread)

@@ -21,14 +21,14 @@ func (c *mover) reportBlock(bid BID, e *format.Entry, sum uint32, cause error) {
 	c.flaws.blocks = true
 }
 
-// reportLeft reports the commit that has kept live blocks in a segment, unless their own damage explains them.
+// reportLeft reports the commit that has kept live data in a segment, unless damaged blocks explain that.
 func (c *mover) reportLeft(n uint32) {
 	switch f := &c.flaws; {
 	case f.torn != nil:
 		_ = c.core.report(f.torn)
 	case !f.blocks && f.end < c.segs.Bytes:
 		_ = c.core.report(corruptAt(c.segs, "commit", format.MakeAddr(n, f.end), 0, 0,
-			fmt.Errorf("no header, but live blocks follow: %w", format.ErrInvalid)))
+			fmt.Errorf("no header, but live data follows: %w", format.ErrInvalid)))
 	}
 }
 
@@ -40,7 +40,7 @@ func (c *mover) records(n uint32, f func(n uint32, payload format.Addr, r format
 	for at := uint32(0); c.segs.Bytes-at >= format.PageSize; at += h.Total {
 		if format.ParseCommit(c.from.buf[at:], &h, c.pool, n, at, c.segs.Bytes) != nil ||
 			at > 0 && h.Generation != generation {
-			break // the end of the commits, or damage: live blocks behind it then stay
+			break // the end of the commits, or damage: live data behind it then stays
 		}
 		generation, c.flaws.end = h.Generation, at+h.Total
 		rest := c.from.buf[at+format.CommitHeaderSize:][:h.RecordBytes]

@@ -85,7 +85,7 @@ func (t *Segments) Seal(n uint32, written uint64) {
 func (t *Segments) Release(n uint32) {
 	t.setState(n, SegmentFree)
 	seg := &t.all[n]
-	seg.bad, seg.unread, seg.mean = false, false, 0
+	seg.bad, seg.unread, seg.mean, seg.leaves = false, false, 0, 0
 	seg.heat.Store(0)
 	d := t.DiskOf(n)
 	if !d.open {

@@ -95,6 +95,9 @@ func (seg *Segment) Returning() bool {
 // Cleaned says whether the segment was cleaned, and a checkpoint later than done stores its pages elsewhere.
 func (seg *Segment) Cleaned(done uint64) bool { return done < seg.leaves }
 
+// WasCleaned says whether Clean was called since the segment was written, and since the last Retry.
+func (seg *Segment) WasCleaned() bool { return seg.leaves != 0 }
+
 // Cleanable says whether cleaning the segment can free anything, when checkpoint done is the newest durable one.
 func (seg *Segment) Cleanable(done uint64) bool {
 	return seg.state == SegmentSealed && !seg.bad && seg.Used() != 0 && !seg.Cleaned(done) && !seg.emptying
@@ -116,6 +119,6 @@ func (seg *Segment) GiveUp(unread bool) { seg.bad, seg.unread = true, unread }
 // Retry lets the cleaner try a segment again that could not be read.
 func (seg *Segment) Retry() {
 	if seg.unread {
-		seg.bad, seg.unread = false, false
+		seg.bad, seg.unread, seg.leaves = false, false, 0
 	}
 }
