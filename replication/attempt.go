@@ -29,6 +29,7 @@ type resync struct {
 	queued    Instant     // when it began to wait for its turn
 	schedule  schedule    // zero without a list of what the replica missed
 	rest      *unfinished // the work that is left; nil before it is known
+	vain      vainWork    // zero: the attempt has not failed at a snapshot
 	tours     tourLength
 	chunkWork int64 // progress for a copied chunk: less than its bytes if blocks went ahead (Y14)
 	calls     int   // with mu of the volume: calls that the replica has not answered

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/twinsan/twinsan/vol"
 )
 
 // A resync that fails (the replica's pool is full, its disk damaged, the link breaks under load) is repeated for ever:
@@ -13,6 +15,16 @@ const (
 	retryMax   = 16 * time.Second
 	retrySoon  = 4 // attempts before the operator is told
 )
+
+// vainWork is a snapshot whose forging has failed. Each attempt begins it anew, which may take hours and fill the
+// replica's pool. So the last pauses are vainShare times as long.
+type vainWork struct {
+	snapshot vol.ID
+	took     time.Duration
+	room     uint64 // of the replica's pool before
+}
+
+const vainShare = 20
 
 // Reasons for the end of an attempt.
 var (
@@ -55,7 +67,15 @@ func (s *resync) failed(err error) time.Duration {
 		v.node.cfg.Event(levelWarn, "resync-failing",
 			fmt.Sprintf("volume %d: node %d does not come in sync, and is tried again: %v", v.id, s.peer, err))
 	}
-	return min(retryFirst<<min(f.times-retrySoon+1, 8), retryMax)
+	return max(min(retryFirst<<min(f.times-retrySoon+1, 8), retryMax), vainShare*s.vain.took)
+}
+
+// mayFit returns true if the snapshot at which the attempt has failed is deleted, or if the replica has gained more
+// than an eighth of its room.
+func (s *resync) mayFit() bool {
+	n, w := s.v.node, s.vain
+	_, room, known := n.Peer(s.peer)
+	return w.snapshot != 0 && (n.pool.Snapshot(w.snapshot) == nil || known && w.room+w.room/8+roomMargin < room)
 }
 
 // news returns true if the start of this attempt is worth an event: it is the first one over its link, and the replica
@@ -82,7 +102,7 @@ func (s *resync) awaitRetry(err, setback error) {
 	}
 	for until := n.now().After(again); pause(n.ctx, retryFirst) && n.now() < until; {
 		l := n.linkTo(s.peer)
-		if l != s.link && (setback != errNoStream || l != nil && l.Incarnation != s.link.Incarnation) {
+		if s.mayFit() || l != s.link && (setback != errNoStream || l != nil && l.Incarnation != s.link.Incarnation) {
 			return
 		}
 	}

@@ -8,6 +8,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/twinsan/twinsan/tests/lab"
+	"github.com/twinsan/twinsan/vol"
 )
 
 // blackHole is a connection that loses a write for which loses says so. Like one of the cluster it then passes nothing
@@ -77,6 +80,65 @@ func TestBadLink(t *testing.T) {
 				bad.Store(false)
 				b.inSync(1, 2)
 				b.equal()
+			})
+		})
+	}
+}
+
+// TestSnapshotDoesNotFit (Y12): the replica's pool has room for the volume, but not for its snapshot. It is not filled
+// with that again and again, and the copy comes in sync soon after either remedy.
+func TestSnapshotDoesNotFit(t *testing.T) {
+	const size = 24 << 20
+	for name, remedy := range map[string]func(t *testing.T, a, c *testNode) error{
+		"the snapshot is deleted": func(t *testing.T, a, _ *testNode) error {
+			return a.store.DeleteSnapshot(t.Context(), 77)
+		},
+		"the replica gets room": func(_ *testing.T, _, c *testNode) error {
+			return c.on(2, &Request{Op: OpUnmap, Len: size})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := newBench(t)
+				var line lab.Line
+				line.Set(1<<20, 0)
+				b.behind(&line)
+				_, start, _ := b.onDisks(2)
+				a, c := start(1), start(2)
+				defer b.stopAll()
+				fill := func(n *testNode, seed uint64) {
+					for at := uint64(0); at < size; at += chunkBytes {
+						n.writeTo(t, vol.ID(n.self), at, pattern(seed+at, chunkBytes))
+					}
+				}
+				for _, n := range []*testNode{a, c} {
+					id := vol.ID(n.self) // each node has a volume that the other lacks
+					b.createAs(id, size, n.self)
+					b.amendAs(id, func(r *Record) { r.Replicas = r.Replicas[id-1 : id] })
+					eventually(t, "it serves", func() bool { return n.Volume(id) != nil && n.Volume(id).Serving() })
+					fill(n, uint64(id))
+				}
+				if err := a.Volume(1).TakeSnapshot(t.Context(), 77); err != nil {
+					t.Fatal(err)
+				}
+				fill(a, 3)
+				b.addReplica(2, ReplicaID{2})
+				for !strings.Contains(b.eventsOf(1), "resync-failing") {
+					time.Sleep(time.Second)
+				}
+				time.Sleep(5 * time.Second)
+				before := c.store.Stats().BlocksNew
+				time.Sleep(3 * time.Minute)
+				if n, room := c.store.Stats().BlocksNew-before, c.store.Room(); n > 0 || room.Usable-room.Live < size/2 {
+					t.Errorf("the replica has stored %d blocks in the pause: %+v", n, room)
+				}
+				began := time.Now()
+				if err := remedy(t, a, c); err != nil {
+					t.Fatal(err)
+				}
+				if b.inSync(1, 2); time.Since(began) > 40*time.Second {
+					t.Errorf("in sync after %v", time.Since(began))
+				}
 			})
 		})
 	}

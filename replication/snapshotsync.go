@@ -43,16 +43,19 @@ func (s *resync) snapshots(c Copy, live bool) error {
 			continue
 		}
 		missing++
+		began := time.Now()
+		_, room, _ := n.Peer(s.peer)
 		err := (&forgery{s: s, c: c, x: x, live: live, had: limit.Seq}).make(nearest(ours, i, have))
-		if errors.Is(err, lsfs.ErrNoVolume) && n.pool.Snapshot(x.ID()) == nil {
-			// deleted meanwhile; if this call fails, the next start of the replica deletes it as well
-			_, _ = s.call(wire.SnapDrop, nil, binary.LittleEndian.AppendUint64(nil, uint64(x.ID())))
+		if err == nil {
+			have[x.ID()] = true
 			continue
 		}
-		if err != nil {
+		// The forged part may have filled the pool. If this call fails, the next attempt deletes it.
+		_, _ = s.call(wire.SnapDrop, nil, binary.LittleEndian.AppendUint64(nil, uint64(x.ID())))
+		if deleted := errors.Is(err, lsfs.ErrNoVolume) && n.pool.Snapshot(x.ID()) == nil; !deleted {
+			s.vain = vainWork{snapshot: x.ID(), took: time.Since(began), room: room}
 			return fmt.Errorf("snapshot %d: %w", x.ID(), err)
 		}
-		have[x.ID()] = true
 	}
 	if missing > 0 {
 		v.log.Info("snapshots brought to the replica", "peer", s.peer, "count", missing)
