@@ -26,12 +26,9 @@ const roomMargin = 8 << 20
 // clone refers to the range.
 func (s *space) mayUnmap(start vol.BlockNo, count uint32) bool {
 	c := s.copy.Load()
-	may := func() bool { return !c.Kept(start, count) || c.AdmitUnmap(start, count) && s.othersHaveRoom() }
-	if c == nil || may() {
-		return true
-	}
-	s.readOld(c, start, count) // it may fail: damaged metadata is no reason to refuse an unmap
-	return s.admit(may())
+	return c == nil || s.admit(s.holds(c, start, count, func() bool {
+		return !c.Kept(start, count) || c.AdmitUnmap(start, count) && s.othersHaveRoom()
+	}))
 }
 
 // hasRoom returns true if there is room for w's new data, and counts a refusal if not.
@@ -53,31 +50,33 @@ func (s *space) fits(w *work) bool {
 	if !c.Kept(start, count) && len(w.buf) == 0 {
 		return true
 	}
-	if !c.Admit(start, w.op.Blocks) && !(s.readOld(c, start, count) && c.Admit(start, w.op.Blocks)) {
+	if !s.holds(c, start, count, func() bool { return c.Admit(start, w.op.Blocks) }) {
 		return false
 	}
-	if c.Reserved() {
-		return true
-	}
-	peers := *s.peers.Load()
-	need := int64(len(w.buf)) + s.works.used.Load() + roomMargin
-	for _, id := range *s.members.Load() {
-		p := peers[id]
-		if p == nil || p.room.Add(-int64(len(w.buf))) >= need {
-			continue
-		}
-		// The copies are equal, so an overwrite frees as much there as here.
-		if !s.readOld(c, start, count) || c.Kept(start, count) || c.Grows(start, w.op.Blocks) {
-			return false
-		}
-	}
-	return true
+	// The copies are equal, so an overwrite frees as much in other pools as here.
+	return c.Reserved() || s.othersTake(int64(len(w.buf))) ||
+		s.holds(c, start, count, func() bool { return !c.Kept(start, count) && !c.Grows(start, w.op.Blocks) })
 }
 
-// readOld brings the metadata of a range into RAM, and returns true if that worked. A full pool needs it to tell
-// whether a change frees enough room.
-func (s *space) readOld(c Copy, start vol.BlockNo, count uint32) bool {
-	return c.ReadOld(s.ctx, start, count) == nil
+// othersTake charges the pools of the other members with new data, and returns true if all have room for it.
+func (s *space) othersTake(bytes int64) bool {
+	peers, need, room := *s.peers.Load(), bytes+s.works.used.Load()+roomMargin, true
+	for _, id := range *s.members.Load() {
+		if p := peers[id]; p != nil && p.room.Add(-bytes) < need {
+			room = false
+		}
+	}
+	return room
+}
+
+// holds returns the result of ok, which judges a change of a range by the metadata in RAM and assumes the worst of the
+// rest. So before it returns false, it reads that metadata and asks again.
+func (s *space) holds(c Copy, start vol.BlockNo, count uint32, ok func() bool) bool {
+	if ok() {
+		return true
+	}
+	_ = c.ReadOld(s.ctx, start, count) // ok assumes the worst of damaged metadata too
+	return ok()
 }
 
 // still returns ErrNoSpace if w had to wait for its range and this node's pool has no room for it any more. Each write
