@@ -201,7 +201,11 @@ func TestLostCapacityDoesNotFit(t *testing.T) {
 		err := v.Read(ctx, no*dedup.BlockSize, buf)
 		if bad := (*CorruptError)(nil); errors.As(err, &bad) {
 			b, _ := o.reduce(noise(o.content[no]), false)
-			if err = v.Repair(ctx, vol.BlockNo(no), b); errors.Is(err, ErrNoSpace) {
+			eventually(t, "the cleaner makes room", func() bool { // a repair does not wait for it
+				err = v.Repair(ctx, vol.BlockNo(no), b)
+				return !errors.Is(err, ErrNoSpace) || !o.s.holdsMissing(dedup.BlockSize)
+			})
+			if errors.Is(err, ErrNoSpace) {
 				refused++
 			} else if stored++; err != nil {
 				t.Fatalf("block %d after %d were stored and %d refused: %v", no, stored, refused, err)
@@ -222,7 +226,7 @@ func TestLostCapacityDoesNotFit(t *testing.T) {
 	// Overwriting a missing block frees nothing. Only a write that was admitted before may exceed the limit.
 	op := o.write(1, o.seq+1, overfullBlocks*2/3, noise(1<<40))
 	if err := o.do(op); v.Admit(op.Start, op.Blocks) || !errors.Is(err, ErrNoSpace) {
-		t.Fatalf("a missing block is replaced: %v; the room was %+v, and is %+v", err, r, o.s.Room())
+		t.Fatalf("a missing block is replaced: %v", err)
 	}
 	op.Admitted = true
 	o.must(op)
