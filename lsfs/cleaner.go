@@ -22,6 +22,7 @@ type cleaner struct {
 	demote func() (more bool) // keeps room for the log on flash, in turn with all other work
 	drain  func() (more bool) // empties disks that leave
 	tier   func() (more bool) // brings blocks back to flash, while drain has nothing to do
+	tell   func()             // says why drains are stuck
 	timed  []func()           // done at each tick
 
 	mu    sync.Mutex
@@ -33,6 +34,7 @@ type cleaner struct {
 	// Used by the cleaner's goroutine only.
 	crew  crew
 	stall stall
+	vain  int       // checkpoints since a segment was emptied or became free
 	ops   int64     // operations at the last tick
 	ahead time.Time // cleanAhead does nothing earlier
 }
@@ -87,7 +89,7 @@ func (c *cleaner) loop() {
 		if c.stopped() {
 			return
 		}
-		if c.doubts.low.Load() {
+		if c.tell(); c.doubts.low.Load() {
 			c.full(c.store.levels().short()) // operations fail instead of waiting
 		}
 		if ticked && c.may() {
@@ -147,6 +149,7 @@ func (c *cleaner) step() bool {
 			start := time.Now()
 			c.crew.empty(n, toClean)
 			c.stall.cleaned++
+			c.vain = 0
 			if l.free > l.reserve+l.span {
 				c.rest(time.Since(start))
 			}
@@ -156,22 +159,29 @@ func (c *cleaner) step() bool {
 	if !c.store.frees() && !c.store.levels().short() {
 		return false
 	}
-	// Only checkpoints can free space now.
+	return c.endRound()
+}
+
+// endRound waits for a checkpoint, because only that can free space now. It says whether to go on.
+func (c *cleaner) endRound() bool {
+	before := c.segs.Free()
 	if c.store.checkpoint() != nil {
 		return false
 	}
 	c.store.wake()
-	if l = c.store.levels(); c.stall.gained(l.spare) || !l.short() {
+	if c.vain++; before < c.segs.Free() {
+		c.vain = 0
+	} else if c.vain > tightRounds && c.segs.Detained() {
+		c.rest(cleanTick) // a slow read outlasts any number of empty checkpoints
+	}
+	if l := c.store.levels(); c.stall.gained(l.spare) || !l.short() {
 		c.full(false)
 		return true
 	}
 	if c.stall.hopeless(c.store.reclaimable()) {
-		c.stall.rest(c.segs.Data())
+		c.stall.rest(c.segs.Data(), c.segs.Detained())
 		c.full(true)
 		return false
-	}
-	if c.stall.idle > tightRounds && c.segs.Detained() {
-		c.rest(cleanTick) // a slow read outlasts any number of empty checkpoints
 	}
 	return true
 }

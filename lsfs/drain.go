@@ -8,12 +8,13 @@ import (
 // drainer moves the contents of a device that is drained, or was given up, to the other devices. It runs on the
 // cleaner's goroutine.
 type drainer struct {
-	core  drainStore
-	disks *disks.Membership
-	segs  *disks.Segments
-	crew  *crew
+	core   drainStore
+	disks  *disks.Membership
+	segs   *disks.Segments
+	crew   *crew
+	doubts *doubts
 
-	full  bool                // the pool refused writes at the last step
+	why   string              // what tell has said last
 	found map[disks.ID]uint32 // the segment at which the last search ended
 }
 
@@ -30,10 +31,6 @@ type drainStore interface {
 // step does the next piece of work for the first device where that is possible. It says whether there is more to do
 // at once.
 func (d *drainer) step() bool {
-	if full := d.core.refusing(); full != d.full {
-		d.full = full
-		d.tellFull()
-	}
 	for m, lost := range d.leaving {
 		if d.core.Failure() == nil && d.from(m, lost) {
 			return true
@@ -53,12 +50,19 @@ func (d *drainer) leaving(yield func(m *disks.Disk, lost bool) bool) {
 	}
 }
 
-// tellFull reports that drains are stuck in a full pool, or that they are no longer.
-func (d *drainer) tellFull() {
+// tell reports that the state of the pool holds up all drains, or that it does no longer.
+func (d *drainer) tell() {
 	why := ""
-	if d.full {
+	switch {
+	case d.doubts.low.Load():
+		why = "no data moves until a scrub has verified the reference counts: twinsan scrub start --full-speed. " +
+			"If it cannot, because metadata is lost, give the node a new pool: twinsan store rebuild"
+	case d.core.refusing():
 		why = "the other devices are full, and writes fail: add a device, or end the drain: twinsan device keep"
+	case d.why == "":
+		return
 	}
+	d.why = why
 	for m, lost := range d.leaving {
 		if !lost {
 			d.disks.Stuck(m, why)

@@ -1,7 +1,10 @@
 package lsfs
 
 import (
+	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/vol"
@@ -32,4 +35,30 @@ func TestDrainSearch(t *testing.T) {
 	if l := d.left(m, true); l.bad != 1 || l.waiting > 0 {
 		t.Errorf("the search on a lost disk meets %+v", l)
 	}
+}
+
+// TestDrainOfHaltedPool: while reference counts are in doubt, a drain says what it waits for. A scrub lets it go on.
+func TestDrainOfHaltedPool(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, 16<<20, 16<<20)
+		r.cfg.ScrubInterval = -1
+		s := r.start()
+		defer mustClose(t, s)
+		mustCreate(t, s, 1, 1000)
+		fillNoise(newClient(t, s), new(vol.Seq), 1000, 1)
+		s.StopScrub()
+		s.doubts.low.Store(true)
+		time.Sleep(time.Second)
+		id := deviceAt(t, s, "disk1").ID
+		if err := s.DrainDevice(t.Context(), id); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		if d := deviceAt(t, s, "disk1"); !strings.Contains(d.Stuck, "twinsan scrub start") {
+			t.Errorf("%+v", d)
+		}
+		mustScrub(t, s)
+		waitDrained(t, s, id)
+	})
 }

@@ -138,10 +138,11 @@ func TestFullPoolRests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newCrampedPool(t, 6)
 		p.forceDrain(t)
+		time.Sleep(2 * time.Minute)
 		before, _ := p.s.ckpt.numbers()
 		time.Sleep(time.Minute)
 		d := p.s.Devices()[1]
-		if after, _ := p.s.ckpt.numbers(); after > before+10*60 || !strings.Contains(d.Stuck, "device keep") {
+		if after, _ := p.s.ckpt.numbers(); after > before+20 || !strings.Contains(d.Stuck, "device keep") {
 			t.Errorf("%d checkpoints in a minute, %+v", after-before, d)
 		}
 		if err := p.s.KeepDevice(t.Context(), d.ID); err != nil {

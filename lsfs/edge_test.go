@@ -19,6 +19,7 @@ import (
 type edge struct {
 	*Store
 	t      *testing.T
+	disk   *devicetest.Disk
 	client *client
 	rng    *rand.Rand
 	words  int // of each block, that do not compress
@@ -38,7 +39,7 @@ func newEdge(t *testing.T, blockBytes int, share float64) *edge {
 func newEdgeOn(t *testing.T, r *rig, blockBytes int, share float64) *edge {
 	r.opts = func(c *Config) { c.ScrubInterval, c.MergeInterval, c.ReadAhead = -1, -1, -1 }
 	r.configure()
-	e := &edge{Store: r.start(), t: t, rng: rand.New(rand.NewPCG(1, 8)), words: blockBytes / 8}
+	e := &edge{Store: r.start(), t: t, disk: r.disks["disk0"], rng: rand.New(rand.NewPCG(1, 8)), words: blockBytes / 8}
 	t.Cleanup(func() { mustClose(t, e.Store) })
 	mustCreate(t, e.Store, 1, 256<<10)
 	e.client = newClient(t, e.Store)
@@ -90,6 +91,15 @@ func (e *edge) mustCommit() {
 	if err := e.commit(); err != nil {
 		e.t.Fatalf("%v, with %d free segments and %+v", err, e.segs.Free(), e.Room())
 	}
+}
+
+// slowFlushes lets virtual time pass while checkpoints follow each other.
+func (e *edge) slowFlushes() {
+	e.disk.Observe(func(op devicetest.Op) {
+		if op.Kind == devicetest.Flush {
+			time.Sleep(10 * time.Millisecond)
+		}
+	})
 }
 
 // beat writes one block in each of so many seconds.
@@ -276,11 +286,7 @@ func TestCleanerRests(t *testing.T) {
 				r := newRig(t, 1, c.size)
 				r.format(c.segment)
 				e := newEdgeOn(t, r, 480, c.share)
-				r.disks["disk0"].Observe(func(op devicetest.Op) {
-					if op.Kind == devicetest.Flush {
-						time.Sleep(10 * time.Millisecond)
-					}
-				})
+				e.slowFlushes()
 				e.rest()
 				takeFree(e.Store, e.reserve()+e.span()/5)
 				e.beat(30)

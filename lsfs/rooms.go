@@ -119,8 +119,9 @@ func (r *rooms) furnishCleaner(s *Store, c *Config) {
 	cold.core, cold.segs, cold.mover, cold.after, cold.now = inside, s.segs, &k.mover, c.ColdAfter, c.Now
 	t := &r.tiers
 	t.core, t.segs, t.heat, t.crew, t.span = inside, s.segs, &s.heat, &k.crew, &s.flashSpan
-	r.drainer = drainer{core: inside, disks: s.members, segs: s.segs, crew: &k.crew, found: map[disks.ID]uint32{}}
-	k.demote, k.drain, k.tier = t.demote, r.drainer.step, t.step
+	r.drainer = drainer{core: inside, disks: s.members, segs: s.segs, crew: &k.crew, doubts: &s.doubts,
+		found: map[disks.ID]uint32{}}
+	k.demote, k.drain, k.tier, k.tell = t.demote, r.drainer.step, t.step, r.drainer.tell
 	k.timed = []func(){inside.salvageStep, t.cool, func() { cold.step(k.may) }}
 }
 

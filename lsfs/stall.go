@@ -15,6 +15,7 @@ type stall struct {
 	idle    int   // rounds since the last one that emptied a segment
 
 	// Of a rest.
+	pause time.Duration
 	until time.Time
 	data  int64 // Segments.Data at its beginning
 }
@@ -27,9 +28,9 @@ const (
 	// roundSegments ends a round. Without it the cleaner of a full pool could move data for ever while operations
 	// wait.
 	roundSegments = 64
-	// fullRest is the pause between rounds in a full pool while nothing is freed. Each checkpoint wakes the cleaner, so
-	// it would write them as fast as the disks allow.
-	fullRest = time.Second
+	// The pause between rounds in a full pool doubles from fullRest to fullRestMax while nothing is freed. Each
+	// checkpoint wakes the cleaner, so it would write them as fast as the disks allow.
+	fullRest, fullRestMax = time.Second, time.Minute
 )
 
 // begin forgets earlier rounds: operations got through, and may have used up the space that these freed. The levels
@@ -65,6 +66,13 @@ func (s *stall) hopeless(reclaimable bool) bool {
 }
 
 // rest begins the pause after a hopeless round. An operation ends it early, and so does a change of the pool's data.
-func (s *stall) rest(data int64) { s.until, s.data = time.Now().Add(fullRest), data }
+// It is short while a reader holds a segment that could be freed.
+func (s *stall) rest(data int64, detained bool) {
+	if detained || data != s.data {
+		s.pause = 0
+	}
+	s.pause = min(max(2*s.pause, fullRest), fullRestMax)
+	s.until, s.data = time.Now().Add(s.pause), data
+}
 
 func (s *stall) rests(data int64) bool { return data == s.data && time.Now().Before(s.until) }

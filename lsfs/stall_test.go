@@ -200,3 +200,24 @@ func TestSlowReadIsNoFullPool(t *testing.T) {
 		l.write(0, 1)
 	})
 }
+
+// TestSlowReadSparesCheckpoints: no write waits, but the cleaner does for segments that a slow read holds.
+func TestSlowReadSparesCheckpoints(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		e := newEdge(t, 2048, 0.2)
+		e.slowFlushes()
+		first := addrOf(t, e.Store, 0)
+		e.segs.Hold(first)
+		defer e.segs.LetGo(first)
+		e.seq++
+		e.client.must(&Op{Kind: OpUnmap, Volume: 1, ID: vol.OpID{Epoch: 1, Seq: e.seq}, Count: uint32(e.used)})
+		e.rest()
+		takeFree(e.Store, e.reserve()+e.span()/2)
+		before := e.Checkpoints()
+		time.Sleep(10 * time.Second)
+		if n := e.Checkpoints() - before; n > 50 {
+			t.Errorf("%d checkpoints in 10 s", n)
+		}
+	})
+}
