@@ -175,7 +175,7 @@ sim-race:
 
 ## ordeal: nodes with real stores in virtual time, SEEDS of them from SEED; STORY=1 tells what happens
 ordeal:
-	tests/ordeal.sh $(SEED) $(SEEDS) $(if $(STORY),-test.v)
+	STORY=$(STORY) tests/ordeal.sh $(SEED) $(SEEDS)
 
 ## sim-hours: fresh seeds in the background until it is stopped, or for LIMIT=8h; it goes on where it was
 sim-hours:

@@ -152,6 +152,9 @@ func (m *machine) opener(h *hardware) func(path string) (device.Device, error) {
 			if p := m.process(); p != nil && op.Kind != devicetest.Read && m.fuse.Add(-1) == 0 {
 				m.cut(p, powerCut)
 			}
+			if op.Kind == devicetest.Read || op.Kind == devicetest.Write {
+				m.o.traffic.Add(op.Len)
+			}
 			if m.o.access > 0 {
 				time.Sleep(time.Duration(m.draw(int(m.o.access))))
 			}
@@ -180,7 +183,7 @@ func (m *machine) config() (lsfs.Config, *hardware) {
 
 func (m *machine) storeEvent(e lsfs.Event) {
 	m.o.logf("store %d: %s: %s", m.id, e.Code, e.Text)
-	if e.Code == "refs-low" || e.Code == "counter-corrected" && !m.damaged.Load() {
+	if e.Code == "refs-low" || (e.Code == "counter-corrected" || e.Code == "corrupt") && !m.damaged.Load() {
 		m.o.failf("store %d: %s", m.id, e.Text)
 	}
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs"
+	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/tests/lab"
 	"github.com/twinsan/twinsan/vol"
 )
@@ -97,6 +98,8 @@ type ordeal struct {
 	calm   atomic.Bool // hosts, administrator and faults begin nothing new
 	short  atomic.Bool // a pool has lost a disk
 	steps  atomic.Int64
+
+	traffic atomic.Int64 // bytes that were read from all disks, or written
 }
 
 const (
@@ -145,7 +148,11 @@ func (o *ordeal) createVolume(id vol.ID, size int, owner NodeID, origin vol.ID) 
 
 // mayLackRoom returns true if a change of an area may be refused for that reason.
 func (o *ordeal) mayLackRoom(a area) bool {
-	return (o.tight || o.short.Load()) && !(o.reserves && a == area{vol: reservedVolume})
+	if o.reserves && a == (area{vol: reservedVolume}) {
+		// In a cluster such a node gives its volumes away.
+		return slices.ContainsFunc(o.running(), func(p *process) bool { return p.Overdrawn(p.self) })
+	}
+	return o.tight || o.short.Load()
 }
 
 // counts returns true if a node is in sync with some volume.
@@ -164,9 +171,7 @@ func (o *ordeal) counts(node NodeID) bool {
 func (o *ordeal) random(actor uint64) *rand.Rand { return rand.New(rand.NewPCG(o.seed, actor)) }
 
 func (o *ordeal) logf(format string, args ...any) {
-	if testing.Verbose() {
-		o.t.Logf("%9.4f %s", time.Since(o.began).Seconds(), fmt.Sprintf(format, args...))
-	}
+	o.t.Logf("%9.4f %s", time.Since(o.began).Seconds(), fmt.Sprintf(format, args...))
 }
 
 // failf ends the run with a failure.
@@ -281,6 +286,7 @@ func (o *ordeal) play() {
 func (o *ordeal) verify() {
 	a := &administrator{host{o, o.random(3)}}
 	a.readAll()
+	o.awaitRest()
 	if !o.within(2*time.Minute, o.healthy) && (o.mayLackRoom(area{}) || o.alone) {
 		a.deleteAll() // makes room, and gives up lost blocks
 	}
@@ -294,6 +300,27 @@ func (o *ordeal) verify() {
 		empty := func() bool { return p.store.Stats().UniqueBytes == 0 }
 		if !o.machines[p.self].damaged.Load() && !o.within(5*time.Minute, empty) {
 			o.failf("node %d does not free its space", p.self)
+		}
+	}
+}
+
+// awaitRest waits until the disks have next to nothing to do. Without hosts all work has to end, and a drain that has
+// not ended must say why.
+func (o *ordeal) awaitRest() {
+	for _, p := range o.running() {
+		p.store.StopScrub() // a scheduled one is slow
+	}
+	rests := func() bool {
+		o.traffic.Store(0)
+		return pause(o.ctx, time.Minute) && o.traffic.Load() < 4<<20 || !o.healthy() // then resyncs are repeated
+	}
+	if !o.within(10*time.Minute, rests) {
+		o.failf("without hosts the nodes still read and write %d bytes in a minute", o.traffic.Load())
+	}
+	silent := func(d disks.Info) bool { return d.State != disks.OK && d.Stuck == "" }
+	for _, p := range o.running() {
+		if !o.within(5*time.Minute, func() bool { return !slices.ContainsFunc(p.store.Devices(), silent) }) {
+			o.failf("node %d does not say why a disk stays: %+v", p.self, p.store.Devices())
 		}
 	}
 }
