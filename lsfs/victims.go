@@ -84,12 +84,10 @@ func (v *victims) take(done uint64) (n uint32, ok bool) {
 func (v *victims) scan(limit int, need, blocks bool, done uint64) {
 	v.scanned = v.store.clock()
 	size, clock := float64(v.segs.Bytes), float64(v.scanned)
-	if v.store.short() || v.pass.began+passCommits < v.scanned {
-		v.pass = pagePass{} // while operations wait, stall bounds the work
-	}
+	spare := v.pass.spares(v.scanned, v.store.short())
 	rank := newRanking(limit)
 	for n, seg := range v.segs.Scan() {
-		if !seg.Cleanable(done) || !blocks && seg.Live() > 0 || v.pass.wrote(seg) {
+		if !seg.Cleanable(done) || !blocks && seg.Live() > 0 || spare && v.pass.wrote(seg) {
 			continue
 		}
 		var score float64
@@ -107,31 +105,6 @@ func (v *victims) scan(limit int, need, blocks bool, done uint64) {
 		}
 	}
 	v.list = rank.best()
-}
-
-// pagePass keeps the cleaner from moving the same pages again and again. A checkpoint leaves garbage between the pages
-// that it writes: its root and pages of the directory. Cleaning such a segment takes checkpoints, which leave as much.
-//
-// A pass begins with a victim that has only pages. It ends when pages may have died for another reason: with a victim
-// that has blocks, or after passCommits.
-type pagePass struct {
-	running bool
-	began   uint64 // by the log's clock
-}
-
-// passCommits take a second under load, and minutes with only the heartbeats of hosts.
-const passCommits = 1024
-
-// note is called for each victim.
-func (p *pagePass) note(seg *disks.Segment, clock uint64) {
-	if seg.Live() > 0 || !p.running {
-		*p = pagePass{running: seg.Live() == 0, began: clock}
-	}
-}
-
-// wrote says whether a segment has only pages, and these were written during the pass.
-func (p *pagePass) wrote(seg *disks.Segment) bool {
-	return p.running && seg.Live() == 0 && p.began <= seg.Written()
 }
 
 // yieldsRoom says whether a segment can be used again when it is empty. Cleaning a disk that is drained only takes

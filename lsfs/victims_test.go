@@ -16,16 +16,18 @@ import (
 type scanCounter struct {
 	scans   int
 	crowded bool
+	cramped bool // operations wait for room
+	now     uint64
 }
 
-func (*scanCounter) short() bool                      { return false }
+func (c *scanCounter) short() bool                    { return c.cramped }
 func (c *scanCounter) roomForBlocks(int64) bool       { return !c.crowded }
 func (*scanCounter) movedPages(int64) int64           { return 0 }
 func (*scanCounter) checkpoints() (cuts, done uint64) { return 0, 0 }
 
 func (c *scanCounter) clock() uint64 {
 	c.scans++
-	return 0
+	return c.now
 }
 
 // unevenSegments returns sealed segments on flash that have 1 to count live bytes, in no order. count is a power of
@@ -92,5 +94,29 @@ func TestVictimsFollowTheRoom(t *testing.T) {
 	store.crowded = true
 	if n, ok := v.next(true); ok {
 		t.Errorf("segment %d is chosen, but its blocks cannot move", n)
+	}
+}
+
+// TestPagesAreNotMovedForEver: pages that the cleaner has just moved are no victims, until commits may have made
+// garbage of them. While operations wait, it tries them some more times.
+func TestPagesAreNotMovedForEver(t *testing.T) {
+	t.Parallel()
+	v, store := newVictims(t, 1)
+	v.segs.AddLive(format.MakeAddr(0, 1), -1)
+	v.segs.AddPages(0, format.PageSize)
+	for i, step := range []struct {
+		commits uint64
+		short   bool
+		want    int
+	}{{0, false, 1}, {passCommits, false, 0}, {1, false, 1}, {0, true, repeatsMax}, {1, true, 1 + repeatsMax}} {
+		store.now, store.cramped = store.now+step.commits, step.short
+		got := 0
+		for _, ok := v.next(true); ok && got < 1000; _, ok = v.next(true) {
+			got++
+			v.segs.Seal(0, store.now) // as if its pages had come to another segment
+		}
+		if got != step.want {
+			t.Errorf("step %d: %d victims, want %d", i, got, step.want)
+		}
 	}
 }
