@@ -97,8 +97,10 @@ func (s *orderedState) take(epoch vol.Epoch, from *StateID, id StateID, value []
 	if s.member.g.Role() == Standby && s.member.gone == nil && epoch > s.member.g.Record().Epoch {
 		accepts = s.doors.Load() // struck, and not aware of it yet: the stream ends
 	}
-	if !accepts || id == s.newest || epoch < s.hearsay.told || epoch == s.hearsay.told &&
-		id.Before(s.newest) {
+	// Only a later epoch can take a value back. The stream may have brought it: that goes on until the owner, too,
+	// knows that this node is a door.
+	outdated := epoch < s.hearsay.told || id.Before(s.newest) && epoch <= max(s.hearsay.told, s.newest.Epoch)
+	if !accepts || id == s.newest || outdated {
 		if accepts {
 			if id == s.newest && s.hearsay.told <= epoch {
 				s.hearsay.id = id

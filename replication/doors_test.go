@@ -313,6 +313,27 @@ func TestDoorForgetsLostState(t *testing.T) {
 	}
 }
 
+// TestDoorKeepsStreamedState: a node has just lost its copy. The stream still brings it a value, and then comes the
+// answer to its question, with the value before.
+func TestDoorKeepsStreamedState(t *testing.T) {
+	t.Parallel()
+	_, nodes, doors := doorway(t, calm)
+	old := doors[1].change(t, []byte("old"))
+	v, streamed := nodes[3].Volume(1), StateID{Epoch: old.Epoch + 1, Seq: old.Seq + 2}
+	v.mu.Lock()
+	v.state.note(storedState(streamed, []byte("streamed")), true)
+	v.mu.Unlock()
+	v.state.announce()
+	v.state.take(streamed.Epoch, nil, old, []byte("old"))
+	if got := doors[3].now.Load().id; got != streamed {
+		t.Errorf("the third node goes back to %v", got)
+	}
+	v.state.take(streamed.Epoch+1, nil, old, []byte("old"))
+	if got := doors[3].now.Load().id; got != old {
+		t.Errorf("the third node keeps %v, which the next owner does not have", got)
+	}
+}
+
 // latePool keeps a change of the ordered state, and what follows it, until it is told to go on.
 type latePool struct {
 	Pool
