@@ -35,16 +35,17 @@ func (s *orderedState) isDoor() bool {
 
 // attend handles a beacon of the owner that came on l: values that commit from now on are sent on that
 // link, and the node asks for the value in force if it may have missed one. l is nil when the owner has
-// refused a request because of a newer value: then the node asks again.
+// refused a request because of a newer value: then the node asks again, after the question that may be under way.
 func (s *orderedState) attend(l *link.Link, epoch vol.Epoch) {
 	s.member.mu.Lock()
 	h := &s.hearsay
-	asks := h.by != l || h.epoch != epoch
 	if l == nil {
-		l, epoch, asks = h.by, h.epoch, h.by != nil
+		l, epoch, h.behind = h.by, h.epoch, true
 	}
-	asks = asks && s.isDoor() && !h.learning
-	h.learning = h.learning || asks
+	asks := (h.by != l || h.epoch != epoch || h.behind) && l != nil && s.isDoor() && !h.learning
+	if asks {
+		h.learning, h.behind = true, false
+	}
 	s.member.mu.Unlock()
 	if asks {
 		s.spawn(func() { s.learn(l, epoch) })
@@ -70,6 +71,8 @@ func (s *orderedState) learn(l *link.Link, epoch vol.Epoch) {
 	s.hearsay.learning = false
 	if r.Err == nil {
 		s.hearsay.by, s.hearsay.epoch = l, epoch
+	} else {
+		s.hearsay.behind = true
 	}
 	s.member.mu.Unlock()
 }

@@ -186,14 +186,34 @@ func TestDoorAcrossTakeOver(t *testing.T) {
 }
 
 // TestDoorMissesChange: a node that was not told of a change of the ordered state learns of it when
-// the owner refuses a request, and its hosts log in again: nobody told them what they lost.
+// the owner refuses a request, and its hosts log in again: nobody told them what they lost. The refusal may come while
+// the node waits for the answer to an earlier question.
 func TestDoorMissesChange(t *testing.T) {
 	t.Parallel()
+	t.Run("idle", func(t *testing.T) { missesChange(t, false) })
+	t.Run("asking", func(t *testing.T) { missesChange(t, true) })
+}
+
+func missesChange(t *testing.T, asking bool) {
 	timing := calm
 	timing.Fresh = time.Second // so long it waits for the owner's word
-	_, nodes, doors := doorway(t, timing)
+	b, nodes, doors := doorway(t, timing)
 	old := doors[1].change(t, []byte("first"))
 	eventually(t, "the third node is told", func() bool { return doors[3].now.Load().id == old })
+	v := nodes[3].Volume(1)
+	locked := func(f func() bool) func() bool {
+		return func() bool {
+			v.mu.Lock()
+			defer v.mu.Unlock()
+			return f()
+		}
+	}
+	h, epoch, done := &v.state.hearsay, b.record().Epoch, make(chan error, 1)
+	eventually(t, "the node has no question", locked(func() bool {
+		idle := !h.learning && h.epoch == epoch
+		h.learning = h.learning || idle && asking
+		return idle
+	}))
 	nodes[1].doors.Store(false)
 	next := doors[1].change(t, []byte("second"))
 	nodes[1].doors.Store(true)
@@ -203,14 +223,21 @@ func TestDoorMissesChange(t *testing.T) {
 	r := &Request{Op: OpWrite, Off: 0, Len: 4096, Data: pattern(4, 4096), State: old, Recheck: func(*Request) error {
 		return ErrReserved
 	}}
+	go func() { done <- nodes[3].do(r) }()
+	if asking {
+		eventually(t, "the request is refused", locked(func() bool {
+			h.learning = len(v.door.held) == 0 || !h.behind
+			return !h.learning
+		}))
+	}
 	// Its session may be dropped before it is looked at again.
-	if err := nodes[3].do(r); err != ErrReserved && err != ErrUnavailable {
+	if err := <-done; err != ErrReserved && err != ErrUnavailable {
 		t.Errorf("a request that the new state forbids: %v", err)
 	}
 	if got := doors[3].now.Load().id; got != next {
 		t.Errorf("the third node knows of %v, not of %v", got, next)
 	}
-	<-nodes[3].dropped
+	eventually(t, "its hosts log in again", func() bool { return len(nodes[3].dropped) > 0 })
 }
 
 // metaCopy has a barrier before it notes the position from which it takes the stream.

@@ -131,6 +131,7 @@ type hearsay struct {
 	told     vol.Epoch  // reign in which the owner sent the newest value; 0: none yet
 	id       StateID    // name of that value. The copy, or a deposed owner's stream, may have brought another since.
 	learning bool       // the owner is being asked
+	behind   bool       // the owner may have a newer value, and has not been asked since
 }
 
 // informed returns true if hosts may have been served under the newest value known here. Called with
