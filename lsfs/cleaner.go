@@ -89,7 +89,8 @@ func (c *cleaner) loop() {
 		if c.stopped() {
 			return
 		}
-		if c.tell(); c.doubts.low.Load() {
+		c.tell()
+		if c.doubts.low.Load() {
 			c.full(c.store.levels().short()) // operations fail instead of waiting
 		}
 		if ticked && c.may() {

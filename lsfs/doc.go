@@ -73,7 +73,7 @@
 // for this looks again.
 //
 //	cleaner.go victims.go stall.go  when to clean, and which segments; deciding that the pool is full
-//	pagepass.go                     keeps the cleaner from moving the same pages again and again
+//	pagepass.go                  keeps the cleaner from moving the same pages again and again
 //	ranking.go                     the best segments of a scan
 //	emptying.go mover.go         moving all live data out of a segment
 //	crew.go heads.go             more movers, which keep several disks busy

@@ -66,7 +66,7 @@ func (s *stall) hopeless(reclaimable bool) bool {
 }
 
 // rest begins the pause after a hopeless round. An operation ends it early, and so does a change of the pool's data.
-// It is short while a reader holds a segment that could be freed.
+// The pause stays short while a reader holds a segment that could be freed.
 func (s *stall) rest(data int64, detained bool) {
 	if detained || data != s.data {
 		s.pause = 0

@@ -17,7 +17,7 @@ const (
 )
 
 // vainWork is a snapshot whose forging has failed. Each attempt begins it anew, which may take hours and fill the
-// replica's pool. So the last pauses are vainShare times as long.
+// replica's pool. So from retrySoon failures on, a pause is vainShare times as long as the forging took.
 type vainWork struct {
 	snapshot vol.ID
 	took     time.Duration

@@ -52,10 +52,13 @@ func (s *resync) snapshots(c Copy, live bool) error {
 		}
 		// The forged part may have filled the pool. If this call fails, the next attempt deletes it.
 		_, _ = s.call(wire.SnapDrop, nil, binary.LittleEndian.AppendUint64(nil, uint64(x.ID())))
-		if deleted := errors.Is(err, lsfs.ErrNoVolume) && n.pool.Snapshot(x.ID()) == nil; !deleted {
-			s.vain = vainWork{snapshot: x.ID(), took: time.Since(began), room: room}
-			return fmt.Errorf("snapshot %d: %w", x.ID(), err)
+		if errors.Is(err, lsfs.ErrNoVolume) && n.pool.Snapshot(x.ID()) == nil {
+			continue // deleted meanwhile
 		}
+		if s.ctx.Err() == nil { // else the attempt was ended for another reason
+			s.vain = vainWork{snapshot: x.ID(), took: time.Since(began), room: room}
+		}
+		return fmt.Errorf("snapshot %d: %w", x.ID(), err)
 	}
 	if missing > 0 {
 		v.log.Info("snapshots brought to the replica", "peer", s.peer, "count", missing)
