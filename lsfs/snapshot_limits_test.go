@@ -126,11 +126,15 @@ func TestManySnapshots(t *testing.T) {
 		t.Fatalf("%d pages shared, %d snapshots", st.SharedPages, st.Snapshots)
 	}
 	for i := 0; i < 50 && s.Room().Free < first.Free; i++ {
-		s.rooms().cleaner.mu.Lock()
-		if n, ok := s.rooms().cleaner.victim(true); ok {
-			s.rooms().cleaner.empty(n, toClean)
+		k := &s.rooms().cleaner
+		k.mu.Lock()
+		k.turn.Lock()
+		k.victims.pass = pagePass{} // as after further commits
+		k.turn.Unlock()
+		if n, ok := k.victim(true); ok {
+			k.empty(n, toClean)
 		}
-		s.rooms().cleaner.mu.Unlock()
+		k.mu.Unlock()
 		reclaimAll(t, s)
 	}
 	if last := s.Room(); last.Live > first.Live || last.Free < first.Free-2*int64(s.segs.Bytes) {
