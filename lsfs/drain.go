@@ -14,7 +14,7 @@ type drainer struct {
 	crew   *crew
 	doubts *doubts
 
-	why   string              // what tell has said last
+	why   string              // the reason that tell has set; empty: none
 	found map[disks.ID]uint32 // the segment at which the last search ended
 }
 
@@ -50,7 +50,7 @@ func (d *drainer) leaving(yield func(m *disks.Disk, lost bool) bool) {
 	}
 }
 
-// tell reports that the state of the pool holds up all drains, or that it does no longer.
+// tell marks all drains as stuck while the pool is halted or full, and clears the mark afterwards.
 func (d *drainer) tell() {
 	why := ""
 	switch {

@@ -37,7 +37,7 @@ func TestDrainSearch(t *testing.T) {
 	}
 }
 
-// TestDrainOfHaltedPool: while reference counts are in doubt, a drain says what it waits for. A scrub lets it go on.
+// TestDrainOfHaltedPool: with unverified reference counts a drain reports that it needs a scrub, and ends after one.
 func TestDrainOfHaltedPool(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

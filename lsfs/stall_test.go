@@ -201,7 +201,7 @@ func TestSlowReadIsNoFullPool(t *testing.T) {
 	})
 }
 
-// TestSlowReadSparesCheckpoints: no write waits, but the cleaner does for segments that a slow read holds.
+// TestSlowReadSparesCheckpoints: the cleaner pauses between checkpoints while a slow read holds an emptied segment.
 func TestSlowReadSparesCheckpoints(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
