@@ -121,8 +121,7 @@ func (n *Node) note() time.Duration {
 	}
 	s.buf = s.buf[:0]
 	for k := range s.past {
-		// Another node was the owner when the replica came back, so no list of this process ends that one.
-		if v := n.Volume(k.volume); v != nil && v.policy.counts(k.replica) {
+		if n.needless(k) {
 			s.drop(k)
 			s.buf = appendNote(s.buf, noteEnd, k, &noted{}, nil)
 		}
@@ -153,6 +152,18 @@ func (n *Node) note() time.Duration {
 		return notesAgain
 	}
 	return notesEvery
+}
+
+// needless returns true if no resync will ask for a list of the last process. Its replica came back while another node
+// was the owner, or the replica or the volume is gone.
+func (n *Node) needless(k noteKey) bool {
+	select {
+	case <-n.start.looked:
+		v := n.Volume(k.volume)
+		return v == nil || !v.policy.names(k.replica) || v.policy.counts(k.replica)
+	default:
+		return false // the records are not known yet
+	}
 }
 
 // drop forgets a list of the last process. Called with mu.

@@ -159,29 +159,46 @@ func TestNotes(t *testing.T) {
 	}
 }
 
-// TestNotesOfOthers (Y11): a replica came back while another node was the owner. The list that the last process had of
-// it takes no more room, here and in the notebook.
-func TestNotesOfOthers(t *testing.T) {
+// TestNeedlessNotes (Y11): a list of the last process that no resync will ask for takes no more room, here and in the
+// notebook.
+func TestNeedlessNotes(t *testing.T) {
 	t.Parallel()
-	replicas, back := []Replica{{Node: 1, ID: ReplicaID{1}}, {Node: 2, ID: ReplicaID{2}}}, noteKey{1, ReplicaID{2}}
-	x := &noted{last: vol.OpID{Epoch: 1, Seq: 9}, changed: blockSet{chunks: map[uint32]blockBits{7: {1}}}}
-	book := &memoryBook{text: appendNote([]byte(notesBegin), noteList, back, x, x.appendTo)}
-	n := &Node{log: slog.New(slog.DiscardHandler)}
-	n.missedRoom.Store(10)
-	if err := n.notes.open(book, &n.missedRoom); err != nil || n.missedRoom.Load() != 9 {
-		t.Fatalf("room for %d chunks, %v", n.missedRoom.Load(), err)
-	}
-	v := &Volume{node: n, id: 1}
-	v.policy.replicas.Store(&replicas)
-	for _, inSync := range [][]NodeID{{1}, {1, 2}} {
-		v.policy.members.Store(&inSync)
-		n.volumes.Store(&map[vol.ID]*Volume{1: v})
+	own, other := Replica{Node: 1, ID: ReplicaID{1}}, Replica{Node: 2, ID: ReplicaID{2}}
+	for name, c := range map[string]struct {
+		early    bool      // the records are not known yet
+		replicas []Replica // nil: the volume is deleted
+		inSync   []NodeID
+		kept     bool
+	}{
+		"before the records": {early: true, kept: true},
+		"replica away":       {replicas: []Replica{own, other}, inSync: []NodeID{1}, kept: true},
+		"replica back":       {replicas: []Replica{own, other}, inSync: []NodeID{1, 2}},
+		"replica removed":    {replicas: []Replica{own}, inSync: []NodeID{1}},
+		"replica replaced":   {replicas: []Replica{own, {Node: 2, ID: ReplicaID{3}}}, inSync: []NodeID{1}},
+		"volume deleted":     {},
+	} {
+		x := &noted{last: vol.OpID{Epoch: 1, Seq: 9}, changed: blockSet{chunks: map[uint32]blockBits{7: {1}}}}
+		book := &memoryBook{text: appendNote([]byte(notesBegin), noteList, noteKey{1, other.ID}, x, x.appendTo)}
+		n := &Node{log: slog.New(slog.DiscardHandler)}
+		n.missedRoom.Store(10)
+		if err := n.notes.open(book, &n.missedRoom); err != nil || n.missedRoom.Load() != 9 {
+			t.Fatalf("room for %d chunks, %v", n.missedRoom.Load(), err)
+		}
+		volumes := map[vol.ID]*Volume{}
+		if c.replicas != nil {
+			volumes[1] = &Volume{node: n, id: 1}
+			volumes[1].policy.replicas.Store(&c.replicas)
+			volumes[1].policy.members.Store(&c.inSync)
+		}
+		n.volumes.Store(&volumes)
+		if n.start.looked = make(chan struct{}); !c.early {
+			close(n.start.looked)
+		}
 		n.note()
 		var room atomic.Int64
 		room.Store(10)
-		away := len(inSync) == 1
-		if left := readNotes(book.text, &room); (len(left) == 1) != away || (n.missedRoom.Load() == 9) != away {
-			t.Errorf("in sync are %v: %d lists, room for %d chunks", inSync, len(left), n.missedRoom.Load())
+		if left := readNotes(book.text, &room); (len(left) == 1) != c.kept || (n.missedRoom.Load() == 9) != c.kept {
+			t.Errorf("%s: %d lists, room for %d chunks", name, len(left), n.missedRoom.Load())
 		}
 	}
 }

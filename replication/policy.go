@@ -26,6 +26,11 @@ func (p *policy) placedOn(node NodeID) bool {
 	return slices.ContainsFunc(*p.replicas.Load(), func(r Replica) bool { return r.Node == node })
 }
 
+// names returns true if the record has a replica.
+func (p *policy) names(id ReplicaID) bool {
+	return slices.ContainsFunc(*p.replicas.Load(), func(r Replica) bool { return r.ID == id })
+}
+
 // counts returns true if a replica is in sync, as the record says.
 func (p *policy) counts(id ReplicaID) bool {
 	return slices.ContainsFunc(*p.replicas.Load(), func(r Replica) bool {
