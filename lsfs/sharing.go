@@ -69,7 +69,7 @@ func (s *state) scanSharing(r format.Record) {
 
 // beginSnapshot makes a snapshot with the map and the versions of base, if there is one.
 func (s *state) beginSnapshot(id, of vol.ID, blocks uint64, base *Volume) *Snapshot {
-	n := &Snapshot{of: of, content: Volume{id: id, bare: true, tailEnd: blocks}}
+	n := &Snapshot{of: of, blocks: blocks, content: Volume{id: id, bare: true, tailEnd: blocks}}
 	c := &n.content
 	s.enlist(c)
 	c.size.Store(blocks)

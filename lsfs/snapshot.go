@@ -20,8 +20,9 @@ func (n *Snapshot) Volume() vol.ID { return n.of }
 // Point is the operation that took the snapshot.
 func (n *Snapshot) Point() vol.OpID { return n.point }
 
-// Blocks is the size of the volume at that operation.
-func (n *Snapshot) Blocks() uint64 { return n.content.Blocks() }
+// Blocks is the size of the volume at that operation. It stays when the snapshot is deleted, so that a reader meets
+// ErrNoVolume and does not take the snapshot for empty.
+func (n *Snapshot) Blocks() uint64 { return n.blocks }
 
 // MappedBlocks is the number of blocks that are not holes.
 func (n *Snapshot) MappedBlocks() uint64 { return n.content.MappedBlocks() }

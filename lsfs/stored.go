@@ -72,7 +72,7 @@ func (n *Snapshot) stored() format.Snapshot {
 
 func snapshotOf(f *format.Snapshot) *Snapshot {
 	n := &Snapshot{of: vol.ID(f.Volume), point: vol.OpID{Epoch: vol.Epoch(f.Epoch), Seq: vol.Seq(f.Seq)},
-		content: Volume{
+		blocks: f.Blocks, content: Volume{
 			id: vol.ID(f.ID), bare: true, tailEnd: f.TailEnd, mapped: f.Mapped, floor: vol.Seq(f.Floor),
 			deleting: f.Deleting, forging: f.Forging,
 			mapTree:  pages.Tree{Top: f.Map.Top, Height: f.Map.Height},

@@ -110,6 +110,7 @@ const SnapshotsMax = 1 << 16
 type Snapshot struct {
 	content Volume // bare
 	of      vol.ID
+	blocks  uint64   // the size of content falls to 0 when it is deleted
 	point   vol.OpID // guarded by Store.mu while it is forged
 }
 

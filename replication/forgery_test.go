@@ -248,6 +248,43 @@ func TestForgeryWhileRolledBack(t *testing.T) {
 	}
 }
 
+// forgingPool calls a function when a snapshot begins to be forged.
+type forgingPool struct {
+	Pool
+	then func(id vol.ID)
+}
+
+func (p forgingPool) ForgeSnapshot(ctx context.Context, id, of, base vol.ID, blocks uint64) error {
+	p.then(id)
+	return p.Pool.ForgeSnapshot(ctx, id, of, base, blocks)
+}
+
+// TestForgeryOfDeleted (Y7): the owner deletes a snapshot that the replica has begun to forge. The replica must not get
+// it with the content of its base: it may not have heard of the deletion, and make a clone of it.
+func TestForgeryOfDeleted(t *testing.T) {
+	t.Parallel()
+	const deleted vol.ID = 77
+	b := newBench(t)
+	nodes, start, leave := b.listing(1 << 20)
+	leave(2)
+	owner := nodes[1]
+	owner.write(t, 0, pattern(1, blockSize))
+	if err := owner.Volume(1).TakeSnapshot(t.Context(), deleted); err != nil {
+		t.Fatal(err)
+	}
+	owner.write(t, 0, pattern(2, blockSize))
+	b.wrapPool(2, func(p Pool) Pool {
+		return forgingPool{p, func(id vol.ID) {
+			if id == deleted {
+				owner.ReconcileSnapshots(known(deleted+1, nil))
+			}
+		}}
+	})
+	start(2, false)
+	b.inSync(1, 2)
+	sameSnapshots(t, nil, nodes[1], nodes[2])
+}
+
 // TestHalfForged (Y7): an attempt has left a snapshot half forged. It goes with the snapshot's record, and when the
 // next attempt begins.
 func TestHalfForged(t *testing.T) {
