@@ -264,7 +264,7 @@ func reportOf(m *v1.NodeReport) *status.Report {
 
 func digestMessage(d *status.Digest) *v1.ReplicaDigest {
 	return &v1.ReplicaDigest{Node: d.Node, Digest: d.Sum, DifferentChunks: d.Different, Error: d.Error,
-		DifferentSnapshots: d.Snapshots}
+		DifferentSnapshots: d.Snapshots, DifferentState: d.State}
 }
 
 func roomSize(r *status.Room) uint64 {

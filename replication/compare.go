@@ -8,10 +8,9 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
-	"time"
 
-	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/replication/link"
 	"github.com/twinsan/twinsan/replication/wire"
 	"github.com/twinsan/twinsan/vol"
@@ -29,15 +28,33 @@ func (v *Volume) Check(ctx context.Context, progress func(done, total int)) (Che
 			res.Replicas = append(res.Replicas, CheckReplica{Node: n, Equal: true})
 		}
 	}
-	epoch := v.g.Record().Epoch
+	epoch, term := v.g.Record().Epoch, v.term
 	v.mu.Unlock()
 	own := v.localCopy()
 	if !active || own == nil {
 		return res, fmt.Errorf("%w: ask node %d", ErrNotOwner, res.Owner)
 	}
-	c := &comparison{site: v.node.site(v.id), of: v, epoch: epoch, own: own, res: &res}
-	err := c.run(ctx, progress) // fills in res, so it is a statement of its own
+	c := &comparison{site: v.node.site(v.id), of: v, epoch: epoch, own: own, res: &res, patience: sizeBeats}
+	err := c.run(ctx, progress)
+	for i, r := range res.Replicas {
+		if !r.Equal && !v.reignsIn(epoch, term) {
+			res.Replicas[i] = CheckReplica{Node: r.Node, Err: errRecordChanged}
+		}
+	}
 	return res, err
+}
+
+// errRecordChanged replaces the differences that a check has found: writes go on without a replica that was struck.
+var errRecordChanged = errors.New("the owner or the copies in sync have changed during the check: repeat it")
+
+// reignsIn returns true if this node still owns the volume in an epoch.
+func (v *Volume) reignsIn(epoch vol.Epoch, term uint64) bool {
+	if v.vouched(term) != nil {
+		return false
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.g.Record().Epoch == epoch
 }
 
 // comparison is one comparison of a volume's replicas, at the owner.
@@ -47,6 +64,8 @@ type comparison struct {
 	epoch vol.Epoch
 	own   Copy
 	res   *CheckResult
+
+	patience int // beats for which the next difference may be one of size
 }
 
 // comparedVolume is what a comparison needs of the volume: locks on ranges that must not change meanwhile.
@@ -79,24 +98,17 @@ func (c *comparison) run(ctx context.Context, progress func(done, total int)) er
 		return err
 	}
 	sum := sha256.New()
-	for len(chunks) > 0 {
+	for first, count := range checkRuns(chunks) {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		// A run of consecutive chunks is compared under one lock.
-		n := 1
-		for n < len(chunks) && n < checkChunks && chunks[n] == chunks[0]+uint32(n) {
-			n++
-		}
-		own, err := c.chunks(ctx, chunks[0], uint32(n))
+		own, err := c.chunks(ctx, first, count)
 		if err != nil {
 			return err
 		}
 		sum.Write(own)
-		chunks = chunks[n:]
-		res.Chunks += n
-		if progress != nil {
-			progress(res.Chunks, res.Chunks+len(chunks))
+		if res.Chunks += int(count); progress != nil {
+			progress(res.Chunks, len(chunks))
 		}
 	}
 	if err := c.snapshots(ctx); err != nil {
@@ -104,6 +116,22 @@ func (c *comparison) run(ctx context.Context, progress func(done, total int)) er
 	}
 	sum.Sum(res.Digest[:0])
 	return nil
+}
+
+// checkRuns yields the runs of consecutive chunks that are compared together: the first one, and how many.
+func checkRuns(chunks []uint32) iter.Seq2[uint32, uint32] {
+	return func(yield func(first, count uint32) bool) {
+		for rest := chunks; len(rest) > 0; {
+			n := 1
+			for n < len(rest) && n < checkChunks && rest[n] == rest[0]+uint32(n) {
+				n++
+			}
+			if !yield(rest[0], uint32(n)) {
+				return
+			}
+			rest = rest[n:]
+		}
+	}
 }
 
 // askLocked is ask for callers that hold a range. Hosts may wait for that range, so askLocked waits no
@@ -118,25 +146,23 @@ func (c *comparison) askLocked(ctx context.Context, n NodeID, m wire.Method, met
 	return r, err
 }
 
-// growBeats is how many beacon intervals a node may need to learn that a volume has grown.
-const growBeats = 25
+// sizeBeats is how many beacon intervals a copy may need to get its size, when the volume has grown or was rolled back
+// to a smaller snapshot.
+const sizeBeats = 25
 
-// chunks compares a run of chunks. While a volume grows its copies differ at the end, so a difference
-// there counts only if it lasts.
+// chunks compares a run of chunks. Copies differ while one has not got its size, so a difference counts only if it
+// lasts. Once one has lasted, the following ones count at once.
 func (c *comparison) chunks(ctx context.Context, first, count uint32) (own []byte, err error) {
-	for beats := 0; ; beats++ {
+	for waited := false; ; waited = true {
 		before := slices.Clone(c.res.Replicas)
-		own, err := c.once(ctx, first, count)
-		if err != nil {
-			return nil, err
+		own, differs, err := c.once(ctx, first, count)
+		if !differs && waited {
+			c.patience = sizeBeats
 		}
-		differs := false
-		for i := range before {
-			differs = differs || len(before[i].Different) < len(c.res.Replicas[i].Different)
+		if !differs || c.patience == 0 {
+			return own, err
 		}
-		if !differs || uint64(first+count)*wire.ChunkBlocks < c.own.Blocks() || beats == growBeats {
-			return own, nil
-		}
+		c.patience--
 		copy(c.res.Replicas, before)
 		if !pause(ctx, c.timing.Beacon) {
 			return nil, ctx.Err()
@@ -144,14 +170,16 @@ func (c *comparison) chunks(ctx context.Context, first, count uint32) (own []byt
 	}
 }
 
-func (c *comparison) once(ctx context.Context, first, count uint32) (own []byte, err error) {
+var errSmaller = errors.New("its copy has not got the size of the volume yet: repeat the check")
+
+func (c *comparison) once(ctx context.Context, first, count uint32) (own []byte, differs bool, err error) {
 	h := &hold{start: vol.BlockNo(first) * wire.ChunkBlocks, end: vol.BlockNo(first+count) * wire.ChunkBlocks}
 	if err := c.of.lock(h, nil, ctx.Done()); err != nil {
-		return nil, cmp.Or[error](ctx.Err(), ErrNotOwner)
+		return nil, false, cmp.Or[error](ctx.Err(), ErrNotOwner)
 	}
 	defer c.of.unlockRange(h)
 	if own, err = digestsOf(ctx, c.own, c.own.Blocks(), first, count); err != nil {
-		return nil, err
+		return nil, false, err
 	}
 	meta := binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint32(nil, first), count)
 	for i := range c.res.Replicas {
@@ -167,15 +195,17 @@ func (c *comparison) once(ctx context.Context, first, count uint32) (own []byte,
 		if bytes.Equal(rep.Meta, own) {
 			continue
 		}
-		r.Equal = false
-		for k := range count {
-			if at := int(k) * 32; len(r.Different) < 64 && (len(rep.Meta) < at+32 ||
-				!bytes.Equal(rep.Meta[at:at+32], own[at:at+32])) {
-				r.Different = append(r.Different, first+k)
+		if r.Equal, differs = false, true; len(rep.Meta) < len(own) {
+			r.Err = errSmaller
+			continue
+		}
+		for at := 0; at < len(own) && len(r.Different) < 64; at += sha256.Size {
+			if !bytes.Equal(rep.Meta[at:][:sha256.Size], own[at:][:sha256.Size]) {
+				r.Different = append(r.Different, first+uint32(at/sha256.Size))
 			}
 		}
 	}
-	return own, nil
+	return own, differs, nil
 }
 
 // state compares the ordered state, which cannot change while any block is locked.
@@ -202,128 +232,4 @@ func (c *comparison) state(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-// snapshots compares the snapshots of the other in-sync replicas with ours: the list, and for each
-// snapshot the chunks that changed since the one before. So every chunk version in them is compared
-// once. Snapshots that are deleted meanwhile are skipped.
-func (c *comparison) snapshots(ctx context.Context) error {
-	ours := snapshotsOf(c.pool, c.id)
-	for i := range c.res.Replicas {
-		r := &c.res.Replicas[i]
-		if r.Err == nil {
-			if err := c.snapshotList(ctx, r); err != nil {
-				return err
-			}
-		}
-	}
-	since := vol.Seq(0)
-	for _, x := range ours {
-		chunks, err := x.ChangedChunks(ctx, since)
-		if errors.Is(err, lsfs.ErrNoVolume) {
-			continue
-		}
-		if err != nil {
-			return err
-		}
-		chunks = union(chunks, nil, x.Blocks())
-		for len(chunks) > 0 {
-			run := 1
-			for run < len(chunks) && run < checkChunks && chunks[run] == chunks[0]+uint32(run) {
-				run++
-			}
-			own, err := digestsOf(ctx, x, x.Blocks(), chunks[0], uint32(run))
-			if errors.Is(err, lsfs.ErrNoVolume) {
-				break
-			}
-			if err != nil {
-				return err
-			}
-			c.digests(ctx, x, chunks[0], uint32(run), own)
-			chunks = chunks[run:]
-		}
-		if c.pool.Snapshot(x.ID()) != nil { // else the next one has the chunks that were left out
-			since = x.Point().Seq
-		}
-	}
-	return ctx.Err()
-}
-
-// digests compares one run of chunks of a snapshot with the replicas' copies of it.
-func (c *comparison) digests(ctx context.Context, x SnapshotCopy, first, count uint32, own []byte) {
-	meta := binary.LittleEndian.AppendUint64(nil, uint64(x.ID()))
-	meta = binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint32(meta, first), count)
-	for i := range c.res.Replicas {
-		r := &c.res.Replicas[i]
-		if r.Err != nil || slices.Contains(r.Snapshots, x.ID()) {
-			continue
-		}
-		rep, err := c.ask(ctx, r.Node, c.epoch, wire.SnapDigests, meta)
-		switch {
-		case errors.Is(err, link.ErrAbsent) && c.pool.Snapshot(x.ID()) == nil:
-		case errors.Is(err, link.ErrAbsent):
-			r.Equal, r.Snapshots = false, append(r.Snapshots, x.ID())
-		case err != nil:
-			r.Equal, r.Err = false, err
-		case !bytes.Equal(rep.Meta, own):
-			r.Equal, r.Snapshots = false, append(r.Snapshots, x.ID())
-		}
-	}
-}
-
-// snapshotList compares the list of a replica's snapshots with ours. A snapshot that is being deleted
-// disappears from one node a moment earlier than from another, so only a difference that lasts counts.
-func (c *comparison) snapshotList(ctx context.Context, r *CheckReplica) error {
-	for try := 0; ; try++ {
-		differ, err := c.listDifference(ctx, r.Node)
-		if err != nil {
-			r.Equal, r.Err = false, err
-			return ctx.Err()
-		}
-		if len(differ) == 0 {
-			return nil
-		}
-		if try == 3 {
-			r.Equal, r.Snapshots = false, differ
-			return nil
-		}
-		if !pause(ctx, time.Second) {
-			return ctx.Err()
-		}
-	}
-}
-
-// listDifference returns the snapshots that only one of the two nodes has. It holds the whole volume,
-// so that no snapshot is in flight.
-func (c *comparison) listDifference(ctx context.Context, node NodeID) ([]vol.ID, error) {
-	h := wholeVolume(false)
-	if err := c.of.lock(h, nil, ctx.Done()); err != nil {
-		return nil, notOwner(err)
-	}
-	defer c.of.unlockRange(h)
-	rep, err := c.askLocked(ctx, node, wire.SnapList, nil)
-	if err != nil {
-		return nil, err
-	}
-	theirs, err := wire.DecodeSnapshots(rep.Data)
-	if err != nil {
-		return nil, err
-	}
-	points := map[vol.ID]vol.OpID{}
-	for _, x := range snapshotsOf(c.pool, c.id) {
-		points[x.ID()] = x.Point()
-	}
-	var differ []vol.ID
-	for _, t := range theirs {
-		id := vol.ID(t.ID)
-		if p, ok := points[id]; !ok || p != t.Point {
-			differ = append(differ, id)
-		}
-		delete(points, id)
-	}
-	for id := range points {
-		differ = append(differ, id)
-	}
-	slices.Sort(differ)
-	return differ, nil
 }

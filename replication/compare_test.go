@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"reflect"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -67,31 +68,34 @@ func TestCheckBesideContent(t *testing.T) {
 	}
 	c.falsify(t, other)
 	res, err := a.Volume(1).Check(ctx, nil)
-	want := []CheckReplica{{Node: 2, State: true, Snapshots: []vol.ID{missing, surplus, other}}}
+	want := []CheckReplica{{Node: 2, State: true, Snapshots: []vol.ID{missing, other, surplus}}}
 	if err != nil || !reflect.DeepEqual(res.Replicas, want) {
 		t.Errorf("%+v, %v", res.Replicas, err)
 	}
 }
 
 // fleetingPool deletes its oldest snapshot when that has listed its chunks.
-type fleetingPool struct{ Pool }
+type fleetingPool struct {
+	Pool
+	delete func() error
+}
 
 func (p fleetingPool) Snapshots(of vol.ID) []SnapshotCopy {
 	list := p.Pool.Snapshots(of)
 	if len(list) > 1 {
-		list[0] = fleetingSnapshot{list[0], p.Pool}
+		list[0] = fleetingSnapshot{list[0], p.delete}
 	}
 	return list
 }
 
 type fleetingSnapshot struct {
 	SnapshotCopy
-	pool Pool
+	delete func() error
 }
 
 func (x fleetingSnapshot) ChangedChunks(ctx context.Context, since vol.Seq) ([]uint32, error) {
 	list, err := x.SnapshotCopy.ChangedChunks(ctx, since)
-	return list, errors.Join(err, x.pool.DeleteSnapshot(ctx, x.ID()))
+	return list, errors.Join(err, x.delete())
 }
 
 // TestCheckBesideDeletion: a snapshot is deleted while it is compared. Its chunks are compared in the next one.
@@ -99,9 +103,14 @@ func TestCheckBesideDeletion(t *testing.T) {
 	t.Parallel()
 	const deleted, other vol.ID = 71, 72
 	b := newBench(t)
-	b.wrap = func(_ NodeID, p Pool) Pool { return fleetingPool{p} }
-	a, c := b.pair(4 << 20)
 	ctx := t.Context()
+	var a, c *testNode
+	b.wrapPool(1, func(p Pool) Pool {
+		return fleetingPool{p, func() error {
+			return errors.Join(p.DeleteSnapshot(ctx, deleted), c.pool.DeleteSnapshot(ctx, deleted))
+		}}
+	})
+	a, c = b.pair(4 << 20)
 	a.write(t, 0, pattern(1, blockSize))
 	if err := errors.Join(a.Volume(1).TakeSnapshot(ctx, deleted), a.Volume(1).TakeSnapshot(ctx, other)); err != nil {
 		t.Fatal(err)
@@ -113,4 +122,95 @@ func TestCheckBesideDeletion(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(res.Replicas, want) {
 		t.Errorf("%+v, %v", res.Replicas, err)
 	}
+}
+
+// sweptPool calls a function once, when its snapshots are listed.
+type sweptPool struct {
+	Pool
+	then *atomic.Pointer[func()]
+}
+
+func (p sweptPool) Snapshots(of vol.ID) []SnapshotCopy {
+	defer func() {
+		if f := p.then.Swap(nil); f != nil {
+			(*f)()
+		}
+	}()
+	return p.Pool.Snapshots(of)
+}
+
+// TestCheckBesideSweep: the replica deletes a snapshot a moment before the owner does. That is no difference, and the
+// snapshot's chunks are compared in the next one.
+func TestCheckBesideSweep(t *testing.T) {
+	t.Parallel()
+	const deleted, other vol.ID = 71, 72
+	b, listed := newBench(t), new(atomic.Pointer[func()])
+	b.wrapPool(2, func(p Pool) Pool { return sweptPool{p, listed} })
+	a, c := b.pair(4 << 20)
+	ctx := t.Context()
+	a.write(t, 0, pattern(1, blockSize))
+	if err := errors.Join(a.Volume(1).TakeSnapshot(ctx, deleted), a.Volume(1).TakeSnapshot(ctx, other),
+		c.pool.DeleteSnapshot(ctx, deleted)); err != nil {
+		t.Fatal(err)
+	}
+	a.write(t, 0, pattern(2, blockSize))
+	c.falsify(t, other)
+	listed.Store(new(func() {
+		if err := a.pool.DeleteSnapshot(ctx, deleted); err != nil {
+			t.Error(err)
+		}
+	}))
+	res, err := a.Volume(1).Check(ctx, nil)
+	want := []CheckReplica{{Node: 2, Snapshots: []vol.ID{other}}}
+	if err != nil || !reflect.DeepEqual(res.Replicas, want) {
+		t.Errorf("%+v, %v", res.Replicas, err)
+	}
+}
+
+// TestCheckOfStruck: the replica is struck during a check, and hosts write while its resync waits for its turn. The
+// check fails, and does not call that a difference.
+func TestCheckOfStruck(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	b.timing = quick
+	a, _ := b.pair(4 << 20)
+	a.write(t, 0, pattern(1, blockSize))
+	a.write(t, 2<<20, pattern(2, blockSize))
+	a.resyncs.active.Add(shortAtOnce)
+	res, err := a.Volume(1).Check(t.Context(), func(done, _ int) {
+		if done == 1 {
+			b.amend(func(r *Record) { r.InSync = []NodeID{1} })
+			eventually(t, "the owner serves alone", func() bool {
+				s := a.Volume(1).Status()
+				return len(s.InSync) == 1 && s.Serving
+			})
+			a.write(t, 2<<20, pattern(3, blockSize))
+		}
+	})
+	if want := []CheckReplica{{Node: 2, Err: errRecordChanged}}; err != nil || !reflect.DeepEqual(res.Replicas, want) {
+		t.Errorf("%+v, %v", res.Replicas, err)
+	}
+}
+
+// TestCheckAfterRollback: a replica has the size of the snapshot for a while (C7). A check waits some time for it, and
+// does not call that a difference.
+func TestCheckAfterRollback(t *testing.T) {
+	t.Parallel()
+	b, grow := newBench(t), newBarrier()
+	b.timing = quick
+	b.wrapPool(2, func(p Pool) Pool {
+		return shrunkPool{wrappedPool{p, func(c Copy) Copy { return shrunkCopy{c, grow} }}}
+	})
+	a, c := b.pair(1 << 20)
+	b.outgrow(a, c)
+	grow.armed.Store(true)
+	if err := a.Volume(1).RollBack(t.Context(), 77); err != nil {
+		t.Fatal(err)
+	}
+	res, err := a.Volume(1).Check(t.Context(), nil)
+	if want := []CheckReplica{{Node: 2, Err: errSmaller}}; err != nil || !reflect.DeepEqual(res.Replicas, want) {
+		t.Errorf("%+v, %v", res.Replicas, err)
+	}
+	close(grow.open)
+	b.equal()
 }

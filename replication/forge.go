@@ -3,7 +3,9 @@ package replication
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 
+	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/replication/link"
 	"github.com/twinsan/twinsan/replication/wire"
 	"github.com/twinsan/twinsan/vol"
@@ -52,7 +54,9 @@ func (f *filling) serveSnapshots(ctx context.Context, method wire.Method, meta,
 		if x == nil || x.Volume() != f.id {
 			return nil, nil, link.ErrAbsent
 		}
-		out, err = serveDigests(ctx, x, x.Blocks(), meta)
+		if out, err = serveDigests(ctx, x, x.Blocks(), meta); errors.Is(err, lsfs.ErrNoVolume) {
+			err = link.ErrAbsent // deleted meanwhile
+		}
 		return out, nil, err
 	}
 	x, err := f.forged(id)

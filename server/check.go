@@ -39,7 +39,7 @@ func (vs *Volumes) checkHere(ctx context.Context, parts *serving, state *cluster
 	}
 	digests, equal := []status.Digest{{Node: vs.route.name, Sum: r.Digest[:]}}, true
 	for _, x := range r.Replicas {
-		d := status.Digest{Node: state.NodeName(x.Node), Different: x.Different}
+		d := status.Digest{Node: state.NodeName(x.Node), Different: x.Different, State: x.State}
 		for _, id := range x.Snapshots {
 			name := fmt.Sprintf("snapshot %d, which no record names", id)
 			if s := state.Snapshot(id); s != nil {

@@ -46,6 +46,7 @@ type Backend struct {
 	Members         map[replication.NodeID]status.Role
 	Join            string // address that tokens name
 	Discovery       server.DiscoverySpec
+	OtherState      string // node whose copies differ in their reservations
 	// SnapshotList and ScheduleList are those of all volumes.
 	SnapshotList []server.Snapshot
 	ScheduleList []server.Schedule

@@ -194,6 +194,9 @@ func (b *Backend) CheckVolume(_ context.Context, name string, _ bool) ([]status.
 		d := status.Digest{Node: r.Node, Sum: sum[:]}
 		switch r.State {
 		case status.ReplicaInSync:
+			if d.State = r.Node == b.OtherState; d.State {
+				d.Sum, equal = nil, false
+			}
 		case status.ReplicaDown:
 			d, equal = status.Digest{Node: r.Node, Error: "does not answer"}, false
 		default:

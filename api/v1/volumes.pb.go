@@ -2454,8 +2454,10 @@ type ReplicaDigest struct {
 	DifferentChunks []uint32 `protobuf:"varint,4,rep,packed,name=different_chunks,json=differentChunks,proto3" json:"different_chunks,omitempty"`
 	// Its snapshots differ from the owner's: which, and in what.
 	DifferentSnapshots []string `protobuf:"bytes,50,rep,name=different_snapshots,json=differentSnapshots,proto3" json:"different_snapshots,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// Its reservations or mode pages differ from the owner's.
+	DifferentState bool `protobuf:"varint,51,opt,name=different_state,json=differentState,proto3" json:"different_state,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ReplicaDigest) Reset() {
@@ -2521,6 +2523,13 @@ func (x *ReplicaDigest) GetDifferentSnapshots() []string {
 		return x.DifferentSnapshots
 	}
 	return nil
+}
+
+func (x *ReplicaDigest) GetDifferentState() bool {
+	if x != nil {
+		return x.DifferentState
+	}
+	return false
 }
 
 var File_volumes_proto protoreflect.FileDescriptor
@@ -2724,13 +2733,14 @@ const file_volumes_proto_rawDesc = "" +
 	"owner_only\x18\x02 \x01(\bR\townerOnly\"`\n" +
 	"\x13CheckVolumeResponse\x123\n" +
 	"\adigests\x18\x01 \x03(\v2\x19.twinsan.v1.ReplicaDigestR\adigests\x12\x14\n" +
-	"\x05equal\x18\x02 \x01(\bR\x05equal\"\xad\x01\n" +
+	"\x05equal\x18\x02 \x01(\bR\x05equal\"\xd6\x01\n" +
 	"\rReplicaDigest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\fR\x06digest\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\x12)\n" +
 	"\x10different_chunks\x18\x04 \x03(\rR\x0fdifferentChunks\x12/\n" +
-	"\x13different_snapshots\x182 \x03(\tR\x12differentSnapshots*\xaf\x01\n" +
+	"\x13different_snapshots\x182 \x03(\tR\x12differentSnapshots\x12'\n" +
+	"\x0fdifferent_state\x183 \x01(\bR\x0edifferentState*\xaf\x01\n" +
 	"\vVolumeState\x12\x1c\n" +
 	"\x18VOLUME_STATE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13VOLUME_STATE_ONLINE\x10\x01\x12\x19\n" +

@@ -272,6 +272,9 @@ var changes = map[string]func(*cli){
 	"old level": func(c *cli) { c.backend.Level = 1 },
 	"differ":    func(c *cli) { c.backend.State.Volumes[0].Replicas[1].State = status.ReplicaStale },
 	"b down":    func(c *cli) { c.backend.State.Volumes[0].Replicas[1].State = status.ReplicaDown },
+	"other reservations": func(c *cli) {
+		c.backend.State.Volumes[0].Replicas[1].State, c.backend.OtherState = status.ReplicaInSync, "b"
+	},
 	"node b down": func(c *cli) {
 		n := &c.backend.State.Nodes[1]
 		n.State, n.Error = status.NodeDown, "connection refused"

@@ -1,9 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -25,19 +27,27 @@ type digestView struct {
 	Different []uint32 `json:"different_chunks,omitempty"`
 	Error     string   `json:"error,omitempty"`
 	Snapshots []string `json:"different_snapshots,omitempty"`
+	State     bool     `json:"different_state,omitempty"`
+}
+
+// differences describes where the replica differs from the owner.
+func (d digestView) differences() (list []string) {
+	if len(d.Different) > 0 {
+		list = append(list, fmt.Sprintf("differs, first in MiB %d", d.Different[0]))
+	}
+	if len(d.Snapshots) > 0 {
+		list = append(list, "snapshots differ: "+d.Snapshots[0])
+	}
+	if d.State {
+		list = append(list, "reservations or mode pages differ")
+	}
+	return list
 }
 
 func (c *checkPage) text(p *printer) {
 	rows := [][]string{}
 	for _, d := range c.Digests {
-		problem := d.Error
-		if len(d.Different) > 0 {
-			problem = fmt.Sprintf("differs, first in MiB %d", d.Different[0])
-		}
-		if len(d.Snapshots) > 0 {
-			problem = "snapshots differ: " + d.Snapshots[0]
-		}
-		rows = append(rows, []string{d.Node, d.Digest, problem})
+		rows = append(rows, []string{d.Node, d.Digest, cmp.Or(strings.Join(d.differences(), "; "), d.Error)})
 	}
 	p.table("REPLICA DIGEST PROBLEM", rows)
 	if c.Equal {
@@ -64,7 +74,7 @@ func (a volumeCommands) check() *cobra.Command {
 				}
 				page := &checkPage{v1Header, args[0], r.Equal, views(r.Digests, func(d *v1.ReplicaDigest) digestView {
 					return digestView{d.Node, hex.EncodeToString(d.Digest), d.DifferentChunks, d.Error,
-						d.DifferentSnapshots}
+						d.DifferentSnapshots, d.DifferentState}
 				})}
 				if err := a.print(page); err != nil {
 					return err
@@ -73,8 +83,8 @@ func (a volumeCommands) check() *cobra.Command {
 					return nil
 				}
 				a.next("twinsan status")
-				for _, d := range r.Digests {
-					if len(d.DifferentChunks)+len(d.DifferentSnapshots) > 0 {
+				for _, d := range page.Digests {
+					if len(d.differences()) > 0 {
 						return &failure{exitFailed, nil}
 					}
 				}

@@ -469,6 +469,7 @@ type Digest struct {
 	Sum       []byte   // SHA-256 over the content; equal replicas have equal ones
 	Different []uint32 // chunks of 1 MiB, the first 64
 	Snapshots []string // snapshots that differ, and in what
+	State     bool     // reservations or mode pages differ
 	Error     string
 }
 
