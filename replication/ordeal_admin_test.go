@@ -23,7 +23,7 @@ func (a *administrator) run() {
 		if len(snapshots) > 0 {
 			x = snapshots[a.r.IntN(len(snapshots))]
 		}
-		switch k := a.r.IntN(18); {
+		switch k := a.r.IntN(20); {
 		case k < 4 && len(snapshots) < 4:
 			a.with(func() { a.snapshot(all) }, all)
 		case k < 5 && x != 0:
@@ -46,6 +46,10 @@ func (a *administrator) run() {
 			_ = a.atOwner(all.vol, fmt.Sprint("move to node ", to), func(ctx context.Context, v *Volume) error {
 				return v.MoveTo(ctx, to) // it is refused if that node is not in sync
 			})
+		case k < 16:
+			a.setPolicy(all.vol)
+		case k < 17 && a.steps.Load() > ordealSteps/4 && !a.raised.Swap(true):
+			a.logf("the feature level is raised")
 		default:
 			if p := a.machines[a.members[a.r.IntN(len(a.members))]].process(); p != nil {
 				p.use(func() { a.tend(p) })
@@ -141,6 +145,17 @@ func (a *administrator) grow(all claim) {
 	}
 }
 
+// setPolicy changes how a volume is reduced and read. That opens no epoch.
+func (a *administrator) setPolicy(id vol.ID) {
+	a.court.mu.Lock()
+	defer a.court.mu.Unlock()
+	r := a.court.records[id]
+	r.Dedup, r.Compress, r.StrictReads = a.r.IntN(4) > 0, a.r.IntN(4) > 0, a.r.IntN(3) == 0
+	a.logf("volume %d: dedup %v, compress %v, strict reads %v", id, r.Dedup, r.Compress, r.StrictReads)
+	a.court.records[id] = r
+	a.court.tell()
+}
+
 // place gives a volume a third copy, or takes that away (M8).
 func (a *administrator) place(id vol.ID) {
 	if len(a.members) < 3 || a.ram {
@@ -193,7 +208,7 @@ func (a *administrator) deleteAll() {
 	for x, m := range a.model.images() {
 		c := a.whole(x)
 		if err := a.persist(c, func() error {
-			if err := a.send(c, Request{Op: OpUnmap, Off: c.base(), Len: uint64(c.n)}); err != ErrNoSpace {
+			if err := a.send(c, &Request{Op: OpUnmap, Off: c.base(), Len: uint64(c.n)}); err != ErrNoSpace {
 				return err
 			}
 			return ErrBusy // until the snapshots are gone

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/twinsan/twinsan/tests/lab"
+	"github.com/twinsan/twinsan/vol"
 )
 
 // host is an initiator of an ordeal, with one request at a time and a path to each node.
@@ -50,8 +51,10 @@ func (h *host) step() {
 		h.unmap(h.someSectors())
 	case k < 16:
 		h.clone()
-	case k < 19:
+	case k < 18:
 		h.compare(h.someSectors())
+	case k < 19:
+		h.compareExtents(h.someSectors())
 	default:
 		h.compare(h.someBlocks(h.someArea(true)))
 	}
@@ -173,13 +176,13 @@ func (h *host) clone() {
 // or looks at the range.
 func (h *host) change(c claim, r Request, next *content) {
 	r.Off, r.Len = c.base()+uint64(c.off), uint64(c.n)
-	err := h.send(c, r)
+	err := h.send(c, &r)
 	if err == ErrNoClone {
 		return
 	}
 	again := h.r.IntN(2) == 0 && r.Op != OpCompareAndWrite && r.Op != OpClone
 	for tries := 0; again && passing(err) && tries < 100 && h.sleep(h.r, 200*time.Millisecond); tries++ {
-		err = h.send(c, r)
+		err = h.send(c, &r)
 	}
 	switch {
 	case err == nil:
@@ -194,8 +197,8 @@ func (h *host) change(c claim, r Request, next *content) {
 // passing returns true if an initiator repeats a request after this error.
 func passing(err error) bool { return err == ErrBusy || err == ErrUnavailable || err == errNoAnswer }
 
-// send sends a request through some node.
-func (h *host) send(c claim, r Request) error {
+// send sends a request through some node. If it succeeds, r has its results.
+func (h *host) send(c claim, r *Request) error {
 	running := h.running()
 	if len(running) == 0 || h.ctx.Err() != nil {
 		return ErrUnavailable
@@ -205,23 +208,22 @@ func (h *host) send(c claim, r Request) error {
 	if v == nil || v.SizeBytes() < uint64(len(h.model.at(area{vol: c.vol}).data)) {
 		return ErrBusy
 	}
-	into := r.Data
-	r.Data = bytes.Clone(into) // a process that has died may still use it
+	sent := *r // a process that has died may still use it
+	sent.Data, sent.Extents = bytes.Clone(r.Data), make([]Extent, 0, cap(r.Extents))
 	done := make(chan error, 1)
-	r.Done = func(r *Request) {
+	sent.Done = func(*Request) {
 		if p.alive() {
-			done <- r.Err
+			done <- sent.Err
 		}
 	}
 	h.logf("operation %d of %v (source %d at %#x) through node %d", r.Op, c, r.Source, r.SourceOff, p.self)
-	read := r.Data
-	v.Submit(&r)
+	v.Submit(&sent)
 	p.Kick()
 	err := errNoAnswer
 	select {
 	case err = <-done:
-		if err == nil && r.Op == OpRead {
-			copy(into, read)
+		if err == nil {
+			r.Data, r.Extents, r.State, r.Value = sent.Data, sent.Extents, sent.State, sent.Value
 		}
 	case <-p.dead:
 		pause(h.ctx, 2*time.Second) // until requests that it has forwarded have expired (Z1, Z3)
@@ -248,12 +250,10 @@ func (h *host) persist(what any, f func() error) error {
 func (h *host) read(c claim, yield func(off, n int, got []byte)) {
 	for off := c.off; off < c.off+c.n; off += chunkBytes {
 		part := claim{c.area, off, min(chunkBytes, c.off+c.n-off)}
-		got := make([]byte, part.n)
-		switch err := h.persist(part, func() error {
-			return h.send(part, Request{Op: OpRead, Off: c.base() + uint64(off), Len: uint64(part.n), Data: got})
-		}); {
+		r := Request{Op: OpRead, Off: c.base() + uint64(off), Len: uint64(part.n), Data: make([]byte, part.n)}
+		switch err := h.persist(part, func() error { return h.send(part, &r) }); {
 		case err == nil:
-			yield(off, part.n, got)
+			yield(off, part.n, r.Data)
 		case err == ErrMedium && h.alone:
 			yield(off, part.n, nil)
 		default:
@@ -263,6 +263,48 @@ func (h *host) read(c claim, yield func(off, n int, got []byte)) {
 }
 
 func (h *host) compare(c claim) { h.with(func() { h.look(c, nil) }, c) }
+
+// compareExtents asks which parts of a range are mapped. A host that copies a volume leaves the others out.
+func (h *host) compareExtents(c claim) {
+	h.with(func() {
+		r := Request{Op: OpExtents, Off: uint64(c.off), Len: uint64(c.n), Extents: make([]Extent, 0, 1+h.r.IntN(8))}
+		if err := h.persist(c, func() error { return h.send(c, &r) }); err != nil && !(err == ErrMedium && h.rot) {
+			h.failf("extents of %v: %v", c, err)
+		}
+		at := c.off
+		for _, x := range r.Extents {
+			if !x.Mapped && h.model.at(c.area).differs(at, make([]byte, x.Bytes)) >= 0 {
+				h.failf("%v has data in the unmapped extent %#x+%#x", c, at, x.Bytes)
+			}
+			at += int(x.Bytes)
+		}
+	}, c)
+}
+
+// reserve changes the ordered state of the first two volumes (C2), also where pools are full. A change without a clear
+// outcome may have taken effect or not.
+func (h *host) reserve() {
+	var values [2][][]byte // that may be in force
+	for !h.calm.Load() && h.sleep(h.r, 2*time.Second) {
+		i := h.r.IntN(len(values))
+		c, r := claim{area: area{vol: vol.ID(1 + i)}}, Request{Op: OpReadState}
+		if err := h.persist(c, func() error { return h.send(c, &r) }); err != nil {
+			h.failf("ordered state of %v: %v", c, err)
+		}
+		if values[i] != nil && !slices.ContainsFunc(values[i], func(v []byte) bool { return bytes.Equal(v, r.Value) }) {
+			h.failf("%v has the ordered state %v, which is not the newest", c, r.State)
+		}
+		next := pattern(h.r.Uint64(), StateBytesMax>>h.r.IntN(13))
+		switch err := h.send(c, &Request{Op: OpState, State: r.State, Data: next}); {
+		case err == nil:
+			values[i] = [][]byte{next}
+		case passing(err), err == ErrStateMoved && len(values[i]) > 1:
+			values[i] = append(values[i], r.Value, next)
+		default:
+			h.failf("change of the ordered state of %v: %v", c, err)
+		}
+	}
+}
 
 // look reads a claimed range. Each sector must have the content of the model, or that of next, which a request without
 // an answer has brought. It keeps that content from then on.

@@ -20,6 +20,7 @@ import (
 	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
 	"github.com/twinsan/twinsan/lsfs/disks"
+	"github.com/twinsan/twinsan/lsfs/format"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -43,6 +44,7 @@ type machine struct {
 // hardware is what outlives a process. machine.mu guards it.
 type hardware struct {
 	disks  map[string]*devicetest.Disk // by path
+	cache  *devicetest.Disk            // nil: there is none
 	record lsfs.PoolRecord
 	listed []disks.Info // as the store has told them to Persist
 	book   *memoryBook
@@ -132,6 +134,9 @@ func (m *machine) format() {
 		size = 28 << 20
 	}
 	h.insert("flash", devicetest.New(seed, size))
+	if m.o.caches {
+		h.cache = devicetest.New(seed, 8<<20)
+	}
 	if err := errors.Join(lsfs.Format(m.o.ctx, c), os.RemoveAll(m.catalogue)); err != nil {
 		m.o.failf("format node %d: %v", m.id, err)
 	}
@@ -171,7 +176,14 @@ func (m *machine) config() (lsfs.Config, *hardware) {
 	c := lsfs.Config{Devices: h.paths(), OpenDevice: m.opener(h), PoolRecord: h.record, Event: m.storeEvent,
 		L1Bytes: 1 << 20 << r.IntN(4), MetadataBytes: 8 << 20, IndexBytes: 64 << 10 << r.IntN(5),
 		CheckpointBytes: 256 << 10 << r.IntN(6), ColdAfter: time.Second << r.IntN(10), Discard: r.IntN(2) == 0,
-		Catalogue: m.catalogue, MergeInterval: 3 * time.Second}
+		Catalogue: m.catalogue, MergeInterval: 3 * time.Second, RootVersion: format.RootOfGroups}
+	if m.o.raised.Load() && r.IntN(2) == 0 { // else the node learns the level after its start
+		c.RootVersion = format.RootVersion
+	}
+	if h.cache != nil {
+		h.cache.Reopen()
+		c.L2 = lsfs.L2Config{Path: "cache", Open: func(string) (device.Device, error) { return h.cache, nil }}
+	}
 	c.Persist = func(generation uint64, list []disks.Info) error {
 		m.mu.Lock()
 		defer m.mu.Unlock()
@@ -224,7 +236,7 @@ func (m *machine) rebuild(salvage bool) {
 	m.start()
 }
 
-// serve starts a node on a store, with all features.
+// serve starts a node on a store.
 func (m *machine) serve(store *lsfs.Store, h *hardware) {
 	o := m.o
 	o.bench.mu.Lock()
@@ -236,12 +248,21 @@ func (m *machine) serve(store *lsfs.Store, h *hardware) {
 	o.court.reach(m.id, true)
 	n := o.startOver(m.id, store)
 	store.SetDonor(n.Intact, n.Spots)
-	n.SendMissed()
-	n.SendSparse()
-	n.ClearHoles()
-	n.CarryLost()
-	n.OpenDoors()
-	m.last.Store(&process{testNode: n, on: h, dead: make(chan struct{})})
+	p := &process{testNode: n, on: h, dead: make(chan struct{})}
+	p.allowFeatures(o.raised.Load())
+	m.last.Store(p)
+}
+
+// allowFeatures lets the node use the features of the first release, or all.
+func (p *process) allowFeatures(all bool) {
+	p.CarryLost()
+	if all {
+		p.store.RaiseRoot(format.RootVersion)
+		p.SendMissed()
+		p.SendSparse()
+		p.ClearHoles()
+		p.OpenDoors()
+	}
 }
 
 // addDisk gives a running node another disk. With replaces, that one is drained and removed.
@@ -283,6 +304,9 @@ func (h *hardware) after(how ending, r *rand.Rand) *hardware {
 	for _, path := range h.paths() {
 		crash.Seed = r.Uint64()
 		left.insert(path, h.disks[path].Crash(crash))
+	}
+	if h.cache != nil {
+		left.cache = h.cache.Crash(crash)
 	}
 	return left
 }
@@ -331,10 +355,11 @@ func (m *machine) supervise() {
 	}
 }
 
-// sweep tells the node now and then which snapshots there are.
+// sweep tells the node now and then which snapshots there are, and which features it may use.
 func (m *machine) sweep() {
 	for r := m.o.random(300 + uint64(m.id)); m.o.sleep(r, m.o.sweep); {
 		if p := m.process(); p != nil {
+			p.allowFeatures(m.o.raised.Load())
 			p.use(func() { p.ReconcileSnapshots(m.o.model.known()) })
 		}
 	}

@@ -54,6 +54,8 @@ type ordealPlan struct {
 	alone    bool // and that node may have the only good copy, so data may be lost
 	merges   bool // duplicates are merged in the background
 	reserves bool // pools keep room for reservedVolume
+	caches   bool // nodes have a flash cache
+	upgrades bool // the cluster begins with the features of the first release
 	hosts    int
 	trip     time.Duration // of the links
 	rate     int64         // of the links, in bytes a second
@@ -77,6 +79,7 @@ func drawOrdeal(r *rand.Rand) ordealPlan {
 	p.alone = p.rot && (p.tight || r.IntN(2) == 0) // a sound node with a full pool may be struck
 	p.access = time.Duration(r.IntN(4)) * 3 * time.Millisecond
 	p.command, p.sweep = 250*time.Millisecond<<r.IntN(4), 200*time.Millisecond<<r.IntN(4)
+	p.caches, p.upgrades = r.IntN(4) == 0, r.IntN(3) == 0
 	return p
 }
 
@@ -97,6 +100,7 @@ type ordeal struct {
 	work   sync.WaitGroup
 	calm   atomic.Bool // hosts, administrator and faults begin nothing new
 	short  atomic.Bool // a pool has lost a disk
+	raised atomic.Bool // the cluster may use all features
 	steps  atomic.Int64
 
 	traffic atomic.Int64 // bytes that were read from all disks, or written
@@ -114,6 +118,7 @@ func newOrdeal(t *testing.T, seed uint64) *ordeal {
 	r := o.random(0)
 	o.ordealPlan = drawOrdeal(r)
 	t.Logf("%+v", o.ordealPlan)
+	o.raised.Store(!o.upgrades)
 	o.inVirtualTime()
 	o.line.Set(o.rate, o.trip/2)
 	o.members, o.books = []NodeID{1, 2, 3}[:o.ordealPlan.nodes], map[NodeID]Notebook{}
@@ -270,6 +275,8 @@ func (o *ordeal) play() {
 		actors.Go((&host{o, o.random(10 + uint64(i))}).run)
 	}
 	actors.Go((&administrator{host{o, o.random(1)}}).run)
+	actors.Go((&observer{host{o, o.random(5)}}).run)
+	actors.Go((&host{o, o.random(6)}).reserve)
 	if o.tight {
 		actors.Go((&host{o, o.random(4)}).fill)
 	}
@@ -285,6 +292,7 @@ func (o *ordeal) play() {
 // verify ends a run: all copies come in sync and hold what the model says, and an empty pool holds nothing.
 func (o *ordeal) verify() {
 	a := &administrator{host{o, o.random(3)}}
+	o.raised.Store(true)
 	a.readAll()
 	o.awaitRest()
 	if !o.within(2*time.Minute, o.healthy) && (o.mayLackRoom(area{}) || o.alone) {
@@ -302,6 +310,7 @@ func (o *ordeal) verify() {
 			o.failf("node %d does not free its space", p.self)
 		}
 	}
+	o.awaitRelease()
 }
 
 // awaitRest waits until the disks have next to nothing to do. Without hosts all work has to end, and a drain that has
