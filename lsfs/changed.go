@@ -53,9 +53,9 @@ func (s *Store) ChangedRanges(ctx context.Context, from, to vol.ID, start vol.Bl
 			if !done {
 				break
 			}
-			for !full && at < next {
+			for !full && at < next && d.missing == 0 {
 				x := d.run(at, next)
-				if d.missing != 0 {
+				if x.Blocks == 0 {
 					break
 				}
 				if dst, full = addChange(dst, x); !full {
@@ -165,8 +165,8 @@ func (d *diff) compare(i, end uint64) (next uint64, done bool) {
 	return min(end, pages.NextSpan(i, pages.WordShift)), true
 }
 
-// run returns the longest run of one kind from block i on and before next. If it sets missing, the result means
-// nothing.
+// run returns the longest run of one kind from block i on and before next. If it sets missing, the run ends before
+// the block that needs the page: the identities of a leaf may be on more pages than the RAM holds.
 func (d *diff) run(i, next uint64) Extent {
 	if d.same {
 		return Extent{Blocks: next - i, Same: true}
@@ -183,7 +183,7 @@ func (d *diff) run(i, next uint64) Extent {
 		}
 		same := a == b || a != 0 && b != 0 && d.equal(a, b)
 		if d.missing != 0 {
-			return Extent{}
+			break
 		}
 		y := Extent{Blocks: 1, Same: same, Mapped: !same && b != 0}
 		if n == i {
