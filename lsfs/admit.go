@@ -47,7 +47,7 @@ func (v *Volume) Admit(start vol.BlockNo, blocks []dedup.Block) bool {
 	return add == 0 && edges == 0 || min(over, add)+edges*format.PageSize <= freed
 }
 
-// ReadOld reads the metadata on which Admit, AdmitUnmap, Grows and Kept depend for a range.
+// ReadOld reads the metadata on which Admit, AdmitUnmap, Grows, UnmapGrows and Kept depend for a range.
 func (v *Volume) ReadOld(ctx context.Context, start vol.BlockNo, count uint32) error {
 	s := v.s
 	err := v.Fingerprints(ctx, start, make([]dedup.Fingerprint, count))
@@ -97,6 +97,16 @@ func (v *Volume) AdmitUnmap(start vol.BlockNo, count uint32) bool {
 	}
 	return edges == 0 || !s.refusing() && over+edges*format.PageSize <= s.freedBy(v, start,
 		min(count, uint32(s.cfg.portions.unmap)))
+}
+
+// UnmapGrows says whether the shared pages that an unmap has to copy take more room than its blocks free. It counts as
+// Grows does.
+func (v *Volume) UnmapGrows(start vol.BlockNo, count uint32) bool {
+	s := v.s
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	copies := s.sharedEdges(v, uint64(start), uint64(start)+uint64(count)) * format.PageSize
+	return s.freedWith(v, start, min(count, uint32(s.cfg.portions.unmap)), 0) < copies
 }
 
 // Kept says whether a snapshot or a clone leads to the blocks of the range as well. Then overwriting or unmapping the

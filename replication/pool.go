@@ -51,10 +51,12 @@ type Copy interface {
 	Admit(start vol.BlockNo, blocks []dedup.Block) bool
 	// Grows returns true if a write of these blocks takes more room than it frees. It counts as Admit does.
 	Grows(start vol.BlockNo, blocks []dedup.Block) bool
-	// ReadOld reads the metadata on which Admit, AdmitUnmap, Grows and Kept depend for a range. It blocks.
+	// ReadOld reads the metadata on which Admit, AdmitUnmap, Grows, UnmapGrows and Kept depend for a range. It blocks.
 	ReadOld(ctx context.Context, start vol.BlockNo, count uint32) error
 	// AdmitUnmap is Admit for an unmap, which needs room if metadata is shared.
 	AdmitUnmap(start vol.BlockNo, count uint32) bool
+	// UnmapGrows is Grows for an unmap.
+	UnmapGrows(start vol.BlockNo, count uint32) bool
 	// Kept returns true if snapshots or clones refer to the content of a range, so that changing it
 	// frees nothing. It does no I/O, and also returns true if it needs metadata that is not in RAM.
 	Kept(start vol.BlockNo, count uint32) bool

@@ -82,6 +82,36 @@ func TestFullPeer(t *testing.T) {
 	}
 }
 
+// TestUnmapBesideFullPeer: the pool of a replica is full, and a part of a range is shared. An unmap of it is how hosts
+// make room, so it is refused only if it takes more than it frees.
+func TestUnmapBesideFullPeer(t *testing.T) {
+	t.Parallel()
+	const leaf = leafBlocks * blockSize
+	b, pool := newBench(t), &keeping{}
+	b.wrapPool(2, func(p Pool) Pool { pool.Pool = p; return pool })
+	a, _ := b.pair(8 * leaf)
+	a.write(t, 0, pattern(1, 4*leaf))
+	a.serve(t, Request{Op: OpClone, Off: 4 * leaf, Len: 2 * leaf, Source: 1})
+	pool.full.Store(true)
+	eventually(t, "the owner hears that the pool is full", func() bool {
+		return (*a.peers.Load())[2].room.Load() < 1<<20
+	})
+	for _, c := range []struct {
+		name   string
+		off, n uint64
+		want   error
+	}{
+		{"a part of a shared leaf", 0, leaf / 2, ErrNoSpace},
+		{"a shared block and many of its own", 2*leaf - blockSize, leaf, nil},
+		{"a whole shared leaf", 4 * leaf, leaf, nil},
+	} {
+		if err := a.do(&Request{Op: OpUnmap, Off: c.off, Len: c.n}); err != c.want {
+			t.Errorf("%s: %v", c.name, err)
+		}
+	}
+	b.equal()
+}
+
 // TestOnlyOwnerAdmits: the owner's store has to take a write that has a number. A replica's store may refuse it.
 func TestOnlyOwnerAdmits(t *testing.T) {
 	t.Parallel()

@@ -23,11 +23,11 @@ type space struct {
 const roomMargin = 8 << 20
 
 // mayUnmap returns true if the pool of every member can take an unmap. It always can if no snapshot or
-// clone refers to the range.
+// clone refers to the range. The other pools need no room if the unmap frees as much as it takes here.
 func (s *space) mayUnmap(start vol.BlockNo, count uint32) bool {
 	c := s.copy.Load()
 	return c == nil || s.admit(s.holds(c, start, count, func() bool {
-		return !c.Kept(start, count) || c.AdmitUnmap(start, count) && s.othersHaveRoom()
+		return !c.Kept(start, count) || c.AdmitUnmap(start, count) && (s.othersHaveRoom() || !c.UnmapGrows(start, count))
 	}))
 }
 

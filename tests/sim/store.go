@@ -427,6 +427,7 @@ func (c *localCopy) AdmitClone(vol.BlockNo, vol.ID, vol.BlockNo, uint32) bool {
 }
 
 func (c *localCopy) AdmitUnmap(vol.BlockNo, uint32) bool   { return true }
+func (c *localCopy) UnmapGrows(vol.BlockNo, uint32) bool   { return false }
 func (c *localCopy) AdmitSnapshot() error                  { return nil }
 func (c *localCopy) AdmitRollback(vol.ID) error            { return nil }
 func (c *localCopy) Admit(vol.BlockNo, []dedup.Block) bool { return true }
