@@ -174,14 +174,21 @@ func (a *administrator) place(id vol.ID) {
 	})
 }
 
-// tend has a node scrub its pool, replace a disk, or add one.
+// tend has a node scrub its pool, or change its disks.
 func (a *administrator) tend(p *process) {
 	list := p.store.Devices()
-	switch d, k := list[a.r.IntN(len(list))], a.r.IntN(4); {
+	switch d, k := list[a.r.IntN(len(list))], a.r.IntN(5); {
 	case k == 0 && d.State == disks.OK:
 		a.machines[p.self].addDisk(a.ctx, p, d.Class, d.DiskBytes, d.ID)
 	case k == 1 && !a.tight && len(list) < 3:
 		a.machines[p.self].addDisk(a.ctx, p, disks.Flash, 32<<20, disks.ID{})
+	case k == 2 && d.State == disks.OK && len(list) > 1:
+		a.short.Store(true)
+		a.logf("node %d drains %s: %v", p.self, d.Path, p.store.DrainDevice(a.ctx, d.ID))
+	case k < 3 && d.State == disks.Drained:
+		a.logf("node %d removes %s: %v", p.self, d.Path, p.store.RemoveDevice(a.ctx, d.ID))
+	case k < 4 && (d.State == disks.Drained || d.State == disks.Draining):
+		a.logf("node %d keeps %s: %v", p.self, d.Path, p.store.KeepDevice(a.ctx, d.ID))
 	default:
 		a.logf("node %d scrubs", p.self)
 		p.store.StartScrub(true)

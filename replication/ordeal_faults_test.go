@@ -4,6 +4,7 @@ package replication
 
 import (
 	"bytes"
+	"context"
 	"math/rand/v2"
 	"slices"
 	"syscall"
@@ -29,6 +30,7 @@ func (o *ordeal) strike(r *rand.Rand) {
 		case k < 4:
 			m.cut(p, killed)
 		case k < 5:
+			p.use(func() { m.retire(p) })
 			m.cut(p, stopped)
 		case k < 6 && !o.ram:
 			m.failWrite(r, p)
@@ -49,6 +51,20 @@ func (o *ordeal) strike(r *rand.Rand) {
 
 // mayFail returns false for a node that has to keep a sound copy beside the damaged one.
 func (o *ordeal) mayFail(id NodeID) bool { return !o.rot || o.alone || id == badNode }
+
+// retire prepares a planned stop (M9), as far as that succeeds in a few seconds.
+func (m *machine) retire(p *process) {
+	ctx, cancel := context.WithTimeout(m.o.ctx, 3*time.Second)
+	defer cancel()
+	for id := range m.o.model.volumes() {
+		v, others := p.Volume(id), slices.DeleteFunc(slices.Clone(m.o.recordOf(id).InSync), func(n NodeID) bool {
+			return n == m.id
+		})
+		if v != nil && len(others) > 0 {
+			m.o.logf("node %d leaves volume %d: %v, %v", m.id, id, v.MoveTo(ctx, others[0]), v.Leave(ctx))
+		}
+	}
+}
 
 // burnFuse cuts the power with one of the next writes or flushes.
 func (m *machine) burnFuse(r *rand.Rand) {

@@ -113,6 +113,9 @@ func (m *machine) process() *process {
 	return nil
 }
 
+// sound returns true if a process of the machine has no reason to fail a read.
+func (m *machine) sound(p *process) bool { return p.alive() && !m.doomed.Load() && !m.damaged.Load() }
+
 func (m *machine) draw(n int) int {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -13,8 +13,8 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// observer does what a backup and `twinsan volume check` do in an ordeal. It claims nothing, so hosts and the
-// administrator go on meanwhile.
+// observer does what a backup, `twinsan volume check` and `twinsan pool explain` do in an ordeal. It claims nothing, so
+// hosts and the administrator go on meanwhile.
 type observer struct{ host }
 
 func (b *observer) run() {
@@ -23,7 +23,10 @@ func (b *observer) run() {
 		if p := b.serving(id); p != nil && b.r.IntN(2) == 0 {
 			p.use(func() { b.check(p.Volume(id)) })
 		} else if p := b.machines[b.members[b.r.IntN(len(b.members))]].process(); p != nil {
-			p.use(func() { b.backUp(p) })
+			p.use(func() {
+				b.backUp(p)
+				b.explain(p)
+			})
 		}
 	}
 }
@@ -64,15 +67,15 @@ func (b *observer) backUp(p *process) {
 	err := b.fetchChanges(p, from, to, got)
 	b.logf("node %d has sent snapshot %d: %v", p.self, to, err)
 	gone := func(id vol.ID) bool { return id != 0 && p.store.Snapshot(id) == nil }
-	switch m := b.machines[p.self]; {
+	switch {
 	case err == nil:
 		for at := 0; at < len(got.data); at += sectorSize {
 			if !got.unknown[at/sectorSize] && want.differs(at, got.data[at:][:sectorSize]) >= 0 {
 				b.failf("the backup of snapshot %d since %d from node %d differs at %#x", to, from, p.self, at)
 			}
 		}
-	case p.alive() && !gone(from) && !gone(to) && b.model.at(area{vol: to}) != nil && !m.doomed.Load() &&
-		!m.damaged.Load() && !(errors.Is(err, ErrMedium) && b.alone):
+	case b.machines[p.self].sound(p) && !gone(from) && !gone(to) && b.model.at(area{vol: to}) != nil &&
+		!(errors.Is(err, ErrMedium) && b.alone):
 		b.failf("node %d cannot send snapshot %d since %d: %v", p.self, to, from, err)
 	}
 }
@@ -99,4 +102,17 @@ func (b *observer) fetchChanges(p *process, from, to vol.ID, c *content) error {
 		}
 	}
 	return nil
+}
+
+// explain counts what the pool of a node holds. No part may be negative.
+func (b *observer) explain(p *process) {
+	e, err := p.store.Explain(b.ctx, false, nil)
+	switch {
+	case !b.machines[p.self].sound(p):
+	case err != nil:
+		b.failf("node %d cannot explain its pool: %v", p.self, err)
+	case min(e.Volumes, e.Snapshots, e.Leaving, e.Salvaged, e.Unsettled, e.Metadata, e.Garbage, e.Returning, e.Reserved,
+		e.Promised, e.Available, e.Deduplicated, e.Compressed) < 0:
+		b.failf("node %d explains its pool as %+v", p.self, e)
+	}
 }

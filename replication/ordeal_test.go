@@ -99,7 +99,7 @@ type ordeal struct {
 	cancel func()
 	work   sync.WaitGroup
 	calm   atomic.Bool // hosts, administrator and faults begin nothing new
-	short  atomic.Bool // a pool has lost a disk
+	short  atomic.Bool // a pool has lost a disk, or drains one
 	raised atomic.Bool // the cluster may use all features
 	steps  atomic.Int64
 
@@ -326,7 +326,7 @@ func (o *ordeal) awaitRest() {
 	if !o.within(10*time.Minute, rests) {
 		o.failf("without hosts the nodes still read and write %d bytes in a minute", o.traffic.Load())
 	}
-	silent := func(d disks.Info) bool { return d.State != disks.OK && d.Stuck == "" }
+	silent := func(d disks.Info) bool { return d.State != disks.OK && d.State != disks.Drained && d.Stuck == "" }
 	for _, p := range o.running() {
 		if !o.within(5*time.Minute, func() bool { return !slices.ContainsFunc(p.store.Devices(), silent) }) {
 			o.failf("node %d does not say why a disk stays: %+v", p.self, p.store.Devices())
@@ -355,8 +355,7 @@ func (o *ordeal) compareCopy(p *process, a area) {
 		err := read(o.ctx, a.base()+uint64(at), got)
 		if bad := want.differs(at, got); err == nil && bad >= 0 {
 			o.failf("node %d: %v differs at %#x", p.self, a, bad)
-		} else if m := o.machines[p.self]; err != nil && p.alive() && !m.doomed.Load() && !m.damaged.Load() &&
-			!(damaged(err) && o.alone) {
+		} else if err != nil && o.machines[p.self].sound(p) && !(damaged(err) && o.alone) {
 			o.failf("node %d: read %v at %#x: %v", p.self, a, at, err)
 		}
 	}
