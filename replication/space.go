@@ -27,7 +27,8 @@ const roomMargin = 8 << 20
 func (s *space) mayUnmap(start vol.BlockNo, count uint32) bool {
 	c := s.copy.Load()
 	return c == nil || s.admit(s.holds(c, start, count, func() bool {
-		return !c.Kept(start, count) || c.AdmitUnmap(start, count) && (s.othersHaveRoom() || !c.UnmapGrows(start, count))
+		return !c.Kept(start, count) ||
+			c.AdmitUnmap(start, count) && (s.othersHaveRoom() || !c.UnmapGrows(start, count))
 	}))
 }
 

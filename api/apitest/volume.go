@@ -194,8 +194,8 @@ func (b *Backend) CheckVolume(_ context.Context, name string, _ bool) ([]status.
 		d := status.Digest{Node: r.Node, Sum: sum[:]}
 		switch r.State {
 		case status.ReplicaInSync:
-			if d.State = r.Node == b.OtherState; d.State {
-				d.Sum, equal = nil, false
+			if r.Node == b.OtherState {
+				d.Sum, d.State, equal = nil, true, false
 			}
 		case status.ReplicaDown:
 			d, equal = status.Digest{Node: r.Node, Error: "does not answer"}, false
