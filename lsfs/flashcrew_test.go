@@ -127,9 +127,12 @@ func TestFlashCrewCrash(t *testing.T) {
 		return s.Stats().SegmentsCleaned >= int64(len(full)) && s.segs.Returning() == 0
 	})
 	moments.stop()
-	if s.rests[restsOfHelpers].Load() == 0 || s.rests[streamCold].Load() != 0 {
+	first := &s.rooms().cleaner.mover // it works too, if checkpoints are late or early
+	first.turn.Lock()
+	if s.rests[restsOfHelpers].Load() == 0 || s.rests[streamCold].Load() != first.out[0].rest() {
 		t.Error("no helper has worked, or its segment counts as room for the first mover")
 	}
+	first.turn.Unlock()
 	mustClose(t, s)
 	moments.each(t, func(_ int, _ *moment[bool], s *Store) {
 		mustRead(t, s.Volume(1), blocks, func(i uint64) []byte {
