@@ -153,6 +153,9 @@ func sameSnapshots(t *testing.T, model map[vol.ID]image, nodes ...*testNode) {
 		}
 	}
 	for _, n := range nodes {
+		eventually(t, "the fallback of a resync is deleted", func() bool {
+			return !slices.ContainsFunc(n.pool.Snapshots(0), func(x SnapshotCopy) bool { return isFallback(x.ID()) })
+		})
 		if list := n.store.Snapshots(0); len(list) != len(model) {
 			t.Errorf("node %d has %d snapshots, want %d", n.self, len(list), len(model))
 		}
