@@ -229,12 +229,7 @@ func TestMirroredRAMAlone(t *testing.T) {
 func TestMirroredRAMBecomesDurable(t *testing.T) {
 	b := newRAMBench(t)
 	b.put(t, 1, 0, false)
-	b.court.mu.Lock()
-	r := b.court.records[1]
-	r.MirroredRAM = false
-	b.court.records[1] = r
-	b.court.tell()
-	b.court.mu.Unlock()
+	b.alter(1, func(r *Record) { r.MirroredRAM = false })
 	eventually(t, "the policy", func() bool { return !b.nodes[1].Volume(1).policy.ram.Load() })
 	b.put(t, 1, 1, false)
 	b.cutPower(devicetest.CrashOptions{}, 1, 2)

@@ -51,7 +51,7 @@ func (a *administrator) run() {
 		case k < 17 && a.steps.Load() > ordealSteps/4 && !a.raised.Swap(true):
 			a.logf("the feature level is raised")
 		default:
-			if p := a.machines[a.members[a.r.IntN(len(a.members))]].process(); p != nil {
+			if p := a.someMachine(a.r).process(); p != nil {
 				p.use(func() { a.tend(p) })
 			}
 		}
@@ -145,15 +145,12 @@ func (a *administrator) grow(all claim) {
 	}
 }
 
-// setPolicy changes how a volume is reduced and read. That opens no epoch.
+// setPolicy changes how a volume is reduced and read.
 func (a *administrator) setPolicy(id vol.ID) {
-	a.court.mu.Lock()
-	defer a.court.mu.Unlock()
-	r := a.court.records[id]
-	r.Dedup, r.Compress, r.StrictReads = a.r.IntN(4) > 0, a.r.IntN(4) > 0, a.r.IntN(3) == 0
-	a.logf("volume %d: dedup %v, compress %v, strict reads %v", id, r.Dedup, r.Compress, r.StrictReads)
-	a.court.records[id] = r
-	a.court.tell()
+	a.alter(id, func(r *Record) {
+		r.Dedup, r.Compress, r.StrictReads = a.r.IntN(4) > 0, a.r.IntN(4) > 0, a.r.IntN(3) == 0
+		a.logf("volume %d: dedup %v, compress %v, strict reads %v", id, r.Dedup, r.Compress, r.StrictReads)
+	})
 }
 
 // place gives a volume a third copy, or takes that away (M8).

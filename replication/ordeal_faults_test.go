@@ -18,7 +18,7 @@ import (
 // strike brings the faults of an ordeal, until the run calms down.
 func (o *ordeal) strike(r *rand.Rand) {
 	for o.sleep(r, time.Second<<r.IntN(5)) && !o.calm.Load() {
-		m := o.machines[o.members[r.IntN(len(o.members))]]
+		m := o.someMachine(r)
 		if !o.mayFail(m.id) {
 			m = o.machines[badNode]
 		}

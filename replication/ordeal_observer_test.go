@@ -22,7 +22,7 @@ func (b *observer) run() {
 		id := b.someArea(false).vol
 		if p := b.serving(id); p != nil && b.r.IntN(2) == 0 {
 			p.use(func() { b.check(p.Volume(id)) })
-		} else if p := b.machines[b.members[b.r.IntN(len(b.members))]].process(); p != nil {
+		} else if p := b.someMachine(b.r).process(); p != nil {
 			p.use(func() {
 				b.backUp(p)
 				b.explain(p)

@@ -252,6 +252,10 @@ func (o *ordeal) serving(id vol.ID) *process {
 	return p
 }
 
+func (o *ordeal) someMachine(r *rand.Rand) *machine {
+	return o.machines[o.members[r.IntN(len(o.members))]]
+}
+
 func (o *ordeal) running() (list []*process) {
 	for _, id := range o.members {
 		if p := o.machines[id].process(); p != nil {

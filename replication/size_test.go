@@ -17,10 +17,15 @@ import (
 func (b *bench) resize(size uint64, tell ...NodeID) { b.resizeAs(1, size, tell...) }
 
 func (b *bench) resizeAs(id vol.ID, size uint64, tell ...NodeID) {
+	b.alter(id, func(r *Record) { r.SizeBytes = size }, tell...)
+}
+
+// alter changes a setting in the record of a volume, and tells some nodes or all. Unlike amend it opens no epoch.
+func (b *bench) alter(id vol.ID, f func(*Record), tell ...NodeID) {
 	b.court.mu.Lock()
 	defer b.court.mu.Unlock()
 	r := b.court.records[id]
-	r.SizeBytes = size
+	f(&r)
 	b.court.records[id] = r
 	b.court.tell(tell...)
 }
