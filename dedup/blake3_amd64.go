@@ -9,12 +9,12 @@ import (
 
 // A kernel works on chunks of 1 KiB side by side, one in each lane. A block has four of them. With a vector for each
 // word of the state, AVX2 has lanes for two blocks and AVX-512 for four. For one block, AVX-512 has a vector for each
-// row of the state instead.
+// row of the state instead, and AVX2 one for each pair of words.
 type kernel uint8
 
 const (
 	narrow kernel = iota // block by block, by the library
-	avx2                 // two blocks at once
+	avx2                 // one or two blocks at once
 	avx512               // one, two or four
 )
 
@@ -90,6 +90,12 @@ func compress8(in **byte, key *[8]uint32, counters *uint32, blocks int, flags, f
 func compress4(in **byte, key *[8]uint32, counters *uint32, blocks int, flags, first, last uint32, out *[32]byte,
 	schedule *[7][2][16]uint32)
 
+// compressPairs is compress4 for AVX2.
+//
+//go:noescape
+func compressPairs(in **byte, key *[8]uint32, counters *uint32, blocks int, flags, first, last uint32, out *[32]byte,
+	scratch *[17][8]uint32)
+
 // rowSchedule tells compress4 which words of the messages it mixes in: for each round, first into the columns, then
 // into the diagonals. A vector picks from the messages of two lanes: the words for the first half of the mixing from
 // one lane and from the other, then those for the second half.
@@ -121,7 +127,7 @@ type tree4 struct {
 	out [8][lanes]uint32
 	cvs [lanes][32]byte
 
-	scratch [17][8]uint32 // of compress8
+	scratch [17][8]uint32 // of the kernels for AVX2
 }
 
 // compress runs the kernel k on at least the first n lanes, and leaves the results in cvs.
@@ -132,6 +138,9 @@ func (t *tree4) compress(k kernel, n int, key *[8]uint32, counters *[lanes]uint3
 		for i := 0; i < n; i += 4 {
 			compress4(&t.in[i], key, &counters[i], blocks, flags, first, last, &t.cvs[i], &rowSchedule)
 		}
+		return
+	case k == avx2 && n <= 4:
+		compressPairs(&t.in[0], key, &counters[0], blocks, flags, first, last, &t.cvs[0], &t.scratch)
 		return
 	case k == avx512:
 		compress16(&t.in, key, counters, blocks, flags, first, last, &t.out)

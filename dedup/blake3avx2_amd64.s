@@ -1,5 +1,6 @@
 #include "textflag.h"
 #include "blake3_amd64.h"
+#include "blake3avx2_amd64.h"
 
 // The message of 64 bytes for each of 8 lanes stands in scratch, word i of all lanes at 32*i:
 // the state takes all registers.
@@ -53,12 +54,6 @@
 	VMOVDQU Y8, m0; VMOVDQU Y10, m1; VMOVDQU Y9, m2; VMOVDQU Y11, m3; \
 	VMOVDQU Y12, m4; VMOVDQU Y14, m5; VMOVDQU Y13, m6; VMOVDQU Y15, m7
 
-// TWIST rotates the words of b to the right. It overwrites t.
-#define TWIST(b, t, right, left) \
-	VPSRLD right, b, t; \
-	VPSLLD left, b, b; \
-	VPOR t, b, b
-
 // HALF8 is half of a round's mixing for four columns (or diagonals) side by side. The last d is in SPARE while its
 // register is needed.
 #define HALF8(a0, a1, a2, a3, b0, b1, b2, b3, c0, c1, c2, c3, d0, d1, d2, d3, m0, m1, m2, m3, bytes, right, left) \
@@ -77,26 +72,6 @@
 	HALF8(Y0, Y1, Y2, Y3, Y4, Y5, Y6, Y7, Y8, Y9, Y10, Y11, Y12, Y13, Y14, Y15, m1, m3, m5, m7, right8<>(SB), $7, $25); \
 	HALF8(Y0, Y1, Y2, Y3, Y5, Y6, Y7, Y4, Y10, Y11, Y8, Y9, Y15, Y12, Y13, Y14, m8, m10, m12, m14, right16<>(SB), $12, $20); \
 	HALF8(Y0, Y1, Y2, Y3, Y5, Y6, Y7, Y4, Y10, Y11, Y8, Y9, Y15, Y12, Y13, Y14, m9, m11, m13, m15, right8<>(SB), $7, $25)
-
-// The bytes of words that are rotated by 16 and by 8 bits to the right.
-DATA right16<>+0(SB)/8, $0x0504070601000302
-DATA right16<>+8(SB)/8, $0x0d0c0f0e09080b0a
-DATA right16<>+16(SB)/8, $0x0504070601000302
-DATA right16<>+24(SB)/8, $0x0d0c0f0e09080b0a
-GLOBL right16<>(SB), RODATA|NOPTR, $32
-DATA right8<>+0(SB)/8, $0x0407060500030201
-DATA right8<>+8(SB)/8, $0x0c0f0e0d080b0a09
-DATA right8<>+16(SB)/8, $0x0407060500030201
-DATA right8<>+24(SB)/8, $0x0c0f0e0d080b0a09
-GLOBL right8<>(SB), RODATA|NOPTR, $32
-
-// The words that each message begins with: four of the specification's constants, and the length.
-DATA begin<>+0(SB)/4, $0x6A09E667
-DATA begin<>+4(SB)/4, $0xBB67AE85
-DATA begin<>+8(SB)/4, $0x3C6EF372
-DATA begin<>+12(SB)/4, $0xA54FF53A
-DATA begin<>+16(SB)/4, $64
-GLOBL begin<>(SB), RODATA|NOPTR, $20
 
 // func compress8(in **byte, key *[8]uint32, counters *uint32, blocks int, flags, first, last uint32, out *uint32, scratch *[17][8]uint32)
 TEXT ·compress8(SB), NOSPLIT, $0-64
