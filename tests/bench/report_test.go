@@ -78,8 +78,8 @@ func TestMachineRows(t *testing.T) {
 		"":      "",
 		"costs": "",
 		"64K":   "64K random write; 64K random, 70 % reads",
-		machineRows: "8K random write; 8K random write; 64K random write; 4K random write; " +
-			"3K sequential write; 63K sequential write; 64K random, 70 % reads",
+		machineRows: "4K random write; 4K random write; 8K random write; 8K random write; 64K random write; " +
+			"4K random write; 3K sequential write; 63K sequential write; 64K random, 70 % reads",
 		"70 % reads":  "64K random, 70 % reads",
 		"1M sequenti": "",
 	} {

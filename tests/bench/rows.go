@@ -161,6 +161,8 @@ func allRows(full int64) []row {
 	return append(all,
 		row{write: true, bs: "1m", size: full, depth: 8, sessions: 1},
 		row{access: "uncached", bs: "1m", size: full, depth: 8, sessions: 1},
+		row{write: true, random: true, bs: "4k", size: full, depth: 2, sessions: 1, group: machineRows},
+		row{write: true, random: true, bs: "4k", size: full, depth: 8, sessions: 1, group: machineRows},
 		row{write: true, random: true, bs: "8k", size: full, depth: 1, sessions: 1, far: true, group: machineRows},
 		row{write: true, random: true, bs: "8k", size: full, depth: 32, sessions: 1, far: true, group: machineRows},
 		row{write: true, random: true, bs: "64k", size: full, depth: 16, sessions: 1, far: true, group: machineRows},
