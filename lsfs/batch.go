@@ -31,8 +31,6 @@ type batch struct {
 	plain   [dedup.BlockSize]byte // content of a block on its way to the cache
 
 	striped struct{ blocks, bytes int } // at the end of fresh: they are in stripes, and not in the commit
-
-	answered int // operations of the last batch that waited for a flush
 }
 
 // leafAt is a leaf of the map of a volume, by its first block.

@@ -5,9 +5,9 @@ import (
 	"fmt"
 )
 
-// Kick starts the commit of what was appended. If no commit is running, at most two short operations wait, and there is
-// room for them, Kick commits them on the calling goroutine and calls their Done there. Otherwise the committer takes
-// them.
+// Kick starts the commit of what was appended. If no commit is running, at most two short operations wait, there is
+// room for them, and they need no slow flush, Kick commits them on the calling goroutine and calls their Done there.
+// Otherwise the committer takes them.
 func (s *Store) Kick() {
 	q := &s.queue
 	q.mu.Lock()
@@ -15,8 +15,7 @@ func (s *Store) Kick() {
 	if s.attended() {
 		return
 	}
-	if q.n > inlineOps || q.crowd > 0 || s.waiting.Load() > inlineBytes || len(q.tasks) > 0 || q.closed || s.short() ||
-		s.paused() {
+	if !s.affordable() || len(q.tasks) > 0 || q.closed || s.short() || s.paused() {
 		q.rouse()
 		return
 	}
@@ -26,6 +25,14 @@ func (s *Store) Kick() {
 	q.mu.Lock()
 	q.busy = false
 	s.rouse()
+}
+
+// affordable says whether the next commit is short enough for the caller of Kick. That caller mostly reads a
+// connection, so later commands wait meanwhile, even reads from RAM. Called with queue.mu, while operations are queued.
+func (s *Store) affordable() bool {
+	q := &s.queue
+	return q.n <= inlineOps && q.crowd == 0 && s.waiting.Load() <= inlineBytes &&
+		(!q.gather.slow() || q.head.Relaxed && q.tail.Relaxed)
 }
 
 // Wake is Kick for callers that must not wait for the devices: the committer always does the work.
@@ -58,10 +65,6 @@ func (s *Store) committer() {
 			s.runOnce()
 			q.mu.Lock()
 			q.busy = false
-			if n := s.batch.answered; n > 0 {
-				s.batch.answered = 0
-				q.gather.answered(n, q.n)
-			}
 			if q.others > 0 {
 				q.wake.Broadcast()
 			}
@@ -200,6 +203,7 @@ func (s *Store) runBatch(refuse bool) {
 	for _, bid := range b.pinned {
 		s.Unpin(bid)
 	}
+	s.expectAnswers(b)
 	s.finish()
 }
 
@@ -219,10 +223,6 @@ func (s *Store) finish() {
 		}
 		b.ops[i] = nil
 		op.Done(op, err)
-	}
-	b.answered = len(b.ops)
-	if b.relaxed {
-		b.answered = 0
 	}
 	b.ops = b.ops[:0]
 	if s.onCommit != nil {

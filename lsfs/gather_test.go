@@ -107,8 +107,8 @@ func (c *crowd) at(seq vol.Seq) []uint64 {
 }
 
 // TestGather: where flushes are slow, one serves all that the hosts have under way; where they are fast, nobody waits.
-// Between the two limits the store keeps its choice. A power cut at any moment, also while a commit waits or the choice
-// changes, leaves a prefix with all that was acknowledged (DURABLE, ORDERED).
+// A power cut at any moment, also while a commit waits, leaves a prefix with all that was acknowledged (DURABLE,
+// ORDERED).
 func TestGather(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const hosts = 24
@@ -125,15 +125,14 @@ func TestGather(t *testing.T) {
 			flush time.Duration
 			slow  bool
 		}{
-			{100 * time.Microsecond, false},
-			{400 * time.Microsecond, false},
+			{10 * time.Microsecond, false},
 			{2 * time.Millisecond, true},
 			{400 * time.Microsecond, true},
-			{100 * time.Microsecond, false},
+			{10 * time.Microsecond, false},
 			{10 * time.Millisecond, true},
 		} {
-			c.run(x.flush, 16*x.flush) // learns the time
-			rate, each := c.run(x.flush, 50*x.flush)
+			c.run(x.flush, 24*x.flush+10*time.Millisecond) // learns the time
+			rate, each := c.run(x.flush, 50*x.flush+5*time.Millisecond)
 			t.Logf("flush %v: %.0f writes/s, %.1f for each flush", x.flush, rate, each)
 			if all := each > 0.6*hosts; all != x.slow {
 				t.Errorf("flush %v: %.1f writes for each, of %d under way", x.flush, each, hosts)
@@ -161,7 +160,6 @@ func TestGatherInVain(t *testing.T) {
 		c := newCrowd(t, newRig(t, 1, 12<<20), 8)
 		c.run(2*time.Millisecond, 50*time.Millisecond)
 		waits := 0
-		q := &c.s.queue
 		const bursts = 200
 		for i := range bursts {
 			var group sync.WaitGroup
@@ -180,19 +178,114 @@ func TestGatherInVain(t *testing.T) {
 			begin := time.Now()
 			c.wrote = append(c.wrote, 0)
 			c.c.must(c.c.write(1, vol.Seq(len(c.wrote)), 0, small(uint64(len(c.wrote)))))
-			if took := time.Since(begin); took > 2*time.Millisecond+500*time.Microsecond {
+			if took := time.Since(begin); took > 20*time.Millisecond { // beside a checkpoint it takes several flushes
+				t.Fatalf("a write has waited for %v", took)
+			} else if took > 2*time.Millisecond+500*time.Microsecond {
 				waits++
 			}
 			time.Sleep(time.Duration(10+i%3) * time.Millisecond)
 		}
-		q.mu.Lock()
-		slow := q.gather.slow
-		q.mu.Unlock()
-		if !slow || waits == 0 || waits > bursts/10 {
-			t.Errorf("%d of %d writes waited, slow: %v", waits, bursts, slow)
+		if waits == 0 || waits > bursts/10 {
+			t.Errorf("%d of %d writes waited", waits, bursts)
 		}
 		mustClose(t, c.s)
 	})
+}
+
+// TestGatherHolds: which operations wait for others, by the commit before them.
+func TestGatherHolds(t *testing.T) {
+	const fast, slow, short, long = 100 * time.Microsecond, 2 * time.Millisecond, 4096, 96 << 10
+	for _, x := range []struct {
+		name         string
+		flush, pause time.Duration
+		ops          int
+		each         int64
+		relaxed      bool
+		want         bool
+	}{
+		{name: "two writes", flush: fast, ops: 2, each: short, want: true},
+		{name: "one write", flush: slow, ops: 1, each: short},
+		{name: "relaxed writes", flush: slow, ops: 8, each: short, relaxed: true},
+		{name: "very fast flush", flush: fast / 4, ops: 8, each: short},
+		{name: "far hosts", flush: fast, ops: 8, each: short, pause: time.Millisecond, want: true},
+		{name: "after a pause", flush: slow, ops: 8, each: short, pause: time.Second},
+		{name: "long writes, slow flush", flush: slow, ops: 4, each: long, want: true},
+		{name: "long writes, fast flush", flush: fast, ops: 4, each: long},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := &Store{}
+			g := &s.queue.gather
+			g.timer = time.NewTimer(time.Hour)
+			g.flushed(x.flush)
+			s.expectAnswers(&batch{ops: make([]*Op, x.ops), n: x.ops, bytes: int64(x.ops) * x.each, relaxed: x.relaxed})
+			time.Sleep(x.pause)
+			if got := g.holds(1, x.each); got != x.want {
+				t.Errorf("%s: the next write waits: %v", x.name, got)
+			}
+			if g.expired() {
+				t.Errorf("%s: the wait is over when it begins", x.name)
+			}
+			if g.holds(x.ops, x.each) {
+				t.Errorf("%s: it waits although all have come", x.name)
+			}
+		})
+	}
+}
+
+// TestGatherGivesUp: waits that always expire become rare, even if a few operations come by chance, and even after
+// many good ones.
+func TestGatherGivesUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := &gather{timer: time.NewTimer(time.Hour)}
+		g.flushed(10 * time.Millisecond)
+		const commits, want = 1000, 8
+		run := func(come int, after time.Duration) (waits int) {
+			for range commits {
+				if g.expect(want, 0); g.holds(3, 0) {
+					waits++
+					time.Sleep(after)
+				}
+				g.over(come)
+			}
+			return waits
+		}
+		for range 2 {
+			if n := run(want, gatherMost/10); n < commits-pauseMost {
+				t.Errorf("%d commits wait for hosts that answer", n)
+			}
+			if n := run(4, gatherMost); n > commits/20 {
+				t.Errorf("%d commits wait in vain", n)
+			}
+		}
+	})
+}
+
+// TestKickBesideSlowFlush: the caller of Kick waits for a fast flush, and not for a slow one.
+func TestKickBesideSlowFlush(t *testing.T) {
+	for _, x := range []struct {
+		flush           time.Duration
+		relaxed, inline bool
+	}{
+		{100 * time.Microsecond, false, true},
+		{2 * time.Millisecond, false, false},
+		{2 * time.Millisecond, true, true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCrowd(t, newRig(t, 1, 12<<20), 1)
+			c.run(x.flush, 10*x.flush)
+			synctest.Wait()
+			op, done := c.c.write(1, vol.Seq(len(c.wrote)+1), 0, noise(1)), make(chan error, 1)
+			op.Relaxed, op.Done = x.relaxed, func(_ *Op, err error) { done <- err }
+			c.s.Append(op)
+			if c.s.Kick(); (len(done) > 0) != x.inline {
+				t.Errorf("%+v: %d writes are done when Kick returns", x, len(done))
+			}
+			if err := <-done; err != nil {
+				t.Error(err)
+			}
+			mustClose(t, c.s)
+		})
+	}
 }
 
 // TestFlushFailsBeforeRelaxed: the flush of a durable write fails while relaxed writes wait behind it. None of them is
