@@ -47,7 +47,8 @@ const (
 	// Value is not modified afterwards. Off and Len are 0.
 	OpReadState
 	// OpExtents fills Extents, up to its capacity, with the mapped and unmapped runs of [Off, Off+Len),
-	// from Off on. It may stop early, but returns at least one extent.
+	// from Off on. It may stop early, but returns at least one extent. An unreadable map is an error, and never counts
+	// as mapped: an interrupted restore goes on behind the last mapped blocks.
 	OpExtents
 	// OpClone makes [Off, Off+Len) read as [SourceOff, SourceOff+Len) of volume Source does, by
 	// reference; all are multiples of 4096, Len is at most CloneBytesMax. Ranges of one volume may
