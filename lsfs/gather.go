@@ -41,8 +41,8 @@ const (
 	timerLate = time.Millisecond
 	// gatherBytes is the length from which on a commit does not wait for more.
 	gatherBytes = 1 << 20
-	// byteTime is what a byte takes from its host to the disk, about.
-	byteTime = 3 * time.Nanosecond
+	// byteTime is about what a byte takes from its host to the disk. With 3 ns, 32 writes of 8 KiB lose up to 5 %.
+	byteTime = 5 * time.Nanosecond
 )
 
 // flushed adds a flush to the mean. Only the flusher calls it, one flush at a time.
