@@ -15,7 +15,7 @@ func (s *Store) Kick() {
 	if s.attended() {
 		return
 	}
-	if !s.affordable() || len(q.tasks) > 0 || q.closed || s.short() || s.paused() {
+	if !q.affordable(s.waiting.Load()) || len(q.tasks) > 0 || q.closed || s.short() || s.paused() {
 		q.rouse()
 		return
 	}
@@ -25,14 +25,6 @@ func (s *Store) Kick() {
 	q.mu.Lock()
 	q.busy = false
 	s.rouse()
-}
-
-// affordable says whether the next commit is short enough for the caller of Kick. That caller mostly reads a
-// connection, so later commands wait meanwhile, even reads from RAM. Called with queue.mu, while operations are queued.
-func (s *Store) affordable() bool {
-	q := &s.queue
-	return q.n <= inlineOps && q.crowd == 0 && s.waiting.Load() <= inlineBytes &&
-		(!q.gather.slow() || q.head.Relaxed && q.tail.Relaxed)
 }
 
 // Wake is Kick for callers that must not wait for the devices: the committer always does the work.

@@ -42,6 +42,14 @@ const inlineBytes = 128 << 10
 // operations. Their senders have more under way, and the goroutine that receives these should not wait for devices.
 const crowdCommits = 8
 
+// affordable says whether a commit of the queued operations, with so many stored bytes, is short enough for the caller
+// of Kick. That caller mostly reads a connection, so later commands wait meanwhile, even reads from RAM. Called with
+// mu, while operations are queued.
+func (q *queue) affordable(bytes int64) bool {
+	return q.n <= inlineOps && q.crowd == 0 && bytes <= inlineBytes &&
+		(!q.gather.slow() || q.head.Relaxed && q.tail.Relaxed)
+}
+
 // Append queues an operation for the next commit, which Kick starts. It does not wait for I/O. If the operation cannot
 // be stored, Done gets the error when its turn comes.
 func (s *Store) Append(op *Op) {
