@@ -852,6 +852,7 @@ func TestUnreadableComesBack(t *testing.T) {
 				}
 			}
 		}
+		awaitReadable(t, s, w)
 		look(s)
 		mustScrub(t, s)
 		mustScrub(t, s)
@@ -863,6 +864,20 @@ func TestUnreadableComesBack(t *testing.T) {
 		mustClose(t, s)
 		t.Logf("%d operations were refused", refused)
 	})
+}
+
+// awaitReadable waits until no read of a healed disk fails. The pager repeats the error of a slow read for a while, and
+// on a busy machine any read may be slow.
+func awaitReadable(t *testing.T, s *Store, w *world) {
+	t.Helper()
+	buf := make([]byte, dedup.BlockSize)
+	for id, p := range w.vols {
+		for i := range uint64(len(p.main)) {
+			eventually(t, "a read of the healed disk", func() bool {
+				return !unreadable(s.Volume(id).Read(t.Context(), i*dedup.BlockSize, buf))
+			})
+		}
+	}
 }
 
 // TestScrubMendsFromShelf: a leaf is lost on the disk, and has no frame. The scrub stores its condensed form anew.
