@@ -3,6 +3,7 @@ package lsfs
 import (
 	"errors"
 	"testing"
+	"testing/synctest"
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
@@ -249,6 +250,10 @@ func TestFamilyUnreadableElder(t *testing.T) {
 // forgets the other blocks of that page.
 func TestFamilyUnreadableIdentity(t *testing.T) {
 	t.Parallel()
+	synctest.Test(t, familyUnreadableIdentity) // no read is slow there, so the pager repeats no error
+}
+
+func familyUnreadableIdentity(t *testing.T) {
 	x := newHousehold(t, 1, format.RootOfFamilies)
 	x.snapshot(10)
 	x.must(x.write(0))

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
@@ -708,6 +709,10 @@ func TestUnreadableChanged(t *testing.T) {
 // change had begun to do without the leaf, and also if a reader brought it back at that moment.
 func TestUnreadableOnce(t *testing.T) {
 	t.Parallel()
+	synctest.Test(t, unreadableOnce) // no read is slow there, so the pager repeats no error
+}
+
+func unreadableOnce(t *testing.T) {
 	for name, change := range map[string]func(c *client) *Op{
 		"unmap":          func(*client) *Op { return &Op{Kind: OpUnmap, Start: 700, Count: 1} },
 		"write of zeros": func(c *client) *Op { return c.write(1, 2, 700, small(0)) },
