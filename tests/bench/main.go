@@ -146,7 +146,8 @@ func (b *bench) run(ctx context.Context) (err error) {
 	m.Device = b.device
 	defer func() { err = errors.Join(err, b.tearDown()) }()
 	// Some tables have clusters of their own, or none.
-	apart := []string{linkRows, partRows, sizeRows, largeAbsenceRows, snapAbsenceRows, agedRows, capacityRows}
+	apart := []string{linkRows, partRows, sizeRows, largeAbsenceRows, snapAbsenceRows, agedRows, capacityRows,
+		doorRows}
 	if !slices.Contains(apart, b.rows) {
 		if err := b.setUp(ctx, m); err != nil {
 			return err
@@ -207,6 +208,7 @@ func (b *bench) tables() []table {
 		{b.rows == sizeRows, b.sizeTable},
 		{b.rows == agedRows, b.agedTable},
 		{b.rows == capacityRows, b.capacityTable},
+		{b.rows == doorRows, b.doorTable},
 	}
 }
 

@@ -88,10 +88,7 @@ func (b *bench) startCluster(ctx context.Context, o lab.Options, deviceBytes int
 		return nil, err
 	}
 	name := filepath.Base(o.Dir)
-	names := []string{name + "-a", name + "-b"}
-	if o.DataNodes == 1 {
-		names = names[:1]
-	}
+	names := []string{name + "-a", name + "-b", name + "-c"}[:cmp.Or(o.DataNodes, 2)]
 	if o.Devices, err = b.disks(deviceBytes, names...); err != nil {
 		return nil, err
 	}
