@@ -23,7 +23,8 @@
 // and for the link to every replica; Kick sends and commits. When the local log and every replica that
 // counts (W4) have the write on stable storage, it retires (owner.go): its range is unlocked and the
 // request completes. A change that needs old content locks first (rewrite.go). If it is a write that
-// covers a block only in part, it may follow other such writes in flight (edges.go).
+// covers a block only in part, it may follow other such writes in flight (edges.go). A write from a node
+// that is not in sync waits between lock and number until that node has answered (stray.go).
 //
 // A read checks the filter of ranges in flight, reads the caches, checks the filter again, and then the
 // lease. If all of that succeeds it is answered on the caller's goroutine, else it continues on a

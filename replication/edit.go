@@ -23,15 +23,15 @@ type edited interface {
 	clear(h *hold, start vol.BlockNo, count uint32) error
 }
 
-// overlay writes data at a byte offset inside the range. whole asks for one operation.
-func (e edit) overlay(off uint64, data []byte, whole bool) error {
+// overlay writes data at a byte offset inside the range.
+func (e edit) overlay(off uint64, data []byte) error {
 	start, end := blockRange(off, uint64(len(data)))
 	buf := takeBuffer(int(end-start) * blockSize)
 	defer putBuffer(buf)
 	if err := e.old.overlay(*buf, edgesOf(off, uint64(len(data))), off, data); err != nil {
 		return err
 	}
-	return e.of.write(e.h, start, *buf, whole)
+	return e.of.write(e.h, start, *buf, false)
 }
 
 // unmapPart bounds the blocks of one logged unmap, so that no single one keeps a replica busy for long.
@@ -42,10 +42,10 @@ func (e edit) unmap(off, n uint64) error {
 	end := off + n
 	first, last := (off+blockSize-1)/blockSize, end/blockSize
 	if first > last { // inside one block
-		return e.overlay(off, make([]byte, n), false)
+		return e.overlay(off, make([]byte, n))
 	}
 	if head := first*blockSize - off; head > 0 {
-		if err := e.overlay(off, make([]byte, head), false); err != nil {
+		if err := e.overlay(off, make([]byte, head)); err != nil {
 			return err
 		}
 	}
@@ -57,7 +57,7 @@ func (e edit) unmap(off, n uint64) error {
 		first += part
 	}
 	if tail := end - last*blockSize; tail > 0 {
-		return e.overlay(last*blockSize, make([]byte, tail), false)
+		return e.overlay(last*blockSize, make([]byte, tail))
 	}
 	return nil
 }
@@ -73,7 +73,7 @@ func (e edit) writeSame(r *Request) error {
 	off, end := r.Off, r.Off+r.Len
 	for off < end {
 		n := min(piece-off%piece, end-off)
-		if err := e.overlay(off, buf[:n], false); err != nil {
+		if err := e.overlay(off, buf[:n]); err != nil {
 			return err
 		}
 		off += n

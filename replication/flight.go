@@ -11,7 +11,7 @@ import (
 // of them, on links and on disks. So the long writes among them are bounded, and the others are postponed (L7).
 type flight struct {
 	queue
-	long  int // bytes of long writes
+	long  int // bytes of long writes, with the suspended ones (stray.go)
 	flood *flood
 }
 

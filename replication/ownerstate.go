@@ -28,6 +28,8 @@ type ownerState struct {
 	followers  []*follower
 	loans      loans
 
+	suspended map[*link.Link][]*work // may be stray, and no question has left for them yet; by their link (Z1)
+
 	// One write and one read per tick are measured, so that resyncs give way to initiators.
 	sample struct {
 		read  atomic.Bool // measure the next read

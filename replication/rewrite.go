@@ -5,8 +5,7 @@ package replication
 const warmBytes = 64 << 10
 
 // rewrite executes an operation that locks its range before its blocks are known: a partial write, COMPARE AND WRITE
-// or ORWRITE. The range is locked from the read to the commit (C1). A write that may be stray comes here too, because
-// it has a question to ask under its lock (Z1).
+// or ORWRITE. The range is locked from the read to the commit (C1).
 //
 // rewrite does not block, so many such operations share one commit. If the range is taken, or old content is not in
 // RAM, another goroutine goes on.

@@ -14,7 +14,7 @@ import (
 func (v *Volume) enqueue(w *work) bool {
 	w.hold = hold{start: w.op.Start, end: w.op.Start + vol.BlockNo(w.op.Count), exclusive: true, work: w}
 	v.mu.Lock()
-	if !v.serves() || w.ask.tooOld(v.node.now) || v.astray(w.ask) {
+	if !v.serves() || w.ask.tooOld(v.node.now) {
 		v.mu.Unlock()
 		return false
 	}
@@ -65,14 +65,30 @@ func (v *Volume) admitAfter(l *link.Link) {
 	v.node.Kick()
 }
 
-// start sequences w, whose range has just been locked. If the ordered state has changed and forbids w
-// now (C2), or the pool has no room any more, dropRefused handles it instead. Called with mu.
+// start sequences w, whose range has just been locked. A write that may be stray first waits for an answer of its
+// sender (Z1). Called with mu.
 func (v *Volume) start(w *work) {
-	if w.err = cmp.Or(v.recheck(w.ask), v.owner.beyond(w, v.copy.replica.Load(), v.g), v.space.still(w)); w.err != nil {
-		v.owner.refused = append(v.owner.refused, w)
-		return
+	switch {
+	case v.owner.refuses(w, v.refusal(w)):
+	case v.astray(w.ask):
+		v.suspend(w)
+	default:
+		v.sequence(w)
 	}
-	v.sequence(w)
+}
+
+// refusal returns the reason why w, which has locked its range, must not get a number, or nil. The ordered state may
+// have changed and forbid w now (C2), or the pool may have no room any more. Called with mu.
+func (v *Volume) refusal(w *work) error {
+	return cmp.Or(v.recheck(w.ask), v.owner.beyond(w, v.copy.replica.Load(), v.g), v.space.still(w))
+}
+
+// refuses leaves w to dropRefused and returns true, unless err is nil. Called with mu.
+func (o *ownerState) refuses(w *work, err error) bool {
+	if w.err = err; err != nil {
+		o.refused = append(o.refused, w)
+	}
+	return err != nil
 }
 
 // dropRefused frees the ranges of works that were refused when their turn came. It appends them to
@@ -125,7 +141,7 @@ func (v *Volume) lock(h *hold, r *Request, done <-chan struct{}) error {
 	}
 	ask := err == nil && v.astray(r)
 	v.mu.Unlock()
-	if ask && !v.node.lives(r) {
+	if ask && !v.node.lives(r.by) {
 		err = errElsewhere
 	}
 	if err != nil {

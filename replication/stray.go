@@ -26,30 +26,59 @@ func (v *Volume) astray(r *Request) bool {
 	return !v.g.Record().Has(r.by.Peer) || p == nil || Incarnation(p.inc.Load()) != r.by.Incarnation
 }
 
-// mayBeStray is astray for callers without mu.
-func (v *Volume) mayBeStray(r *Request) bool {
-	if !r.served {
-		return false
+// suspend keeps w in its locked range until its sender has answered. All writes of a link that are suspended when a
+// question leaves share it, and then a commit. Long ones count as in flight meanwhile, so that others are postponed
+// (L7). Called with mu.
+func (v *Volume) suspend(w *work) {
+	o, by := &v.owner, w.ask.by
+	w.hold.term, w.hold.waited = v.term, true
+	o.flight.count(o.flight.longBytes(w))
+	if o.suspended[by] = append(o.suspended[by], w); len(o.suspended[by]) == 1 {
+		v.node.spawn(func() { v.resume(by) })
 	}
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	return v.astray(r)
 }
 
-// lives asks the process that has forwarded r whether it is still there. Any answer will do, an error
-// too. A process that stands still does not answer. Then other requests wait for the range as long as a
-// command may be under way, and the link that r came by is closed, so that its other requests cause no
-// more waits.
-func (n *Node) lives(r *Request) bool {
-	l := n.linkTo(r.by.Peer)
-	if l == nil || l.Incarnation != r.by.Incarnation {
+// resume asks the process at the other end of a link, and sequences its suspended writes if it lives. The answer proves
+// nothing for writes that lock their ranges after the question has left: these wait for another one.
+func (v *Volume) resume(by *link.Link) {
+	o := &v.owner
+	v.mu.Lock()
+	list := o.suspended[by]
+	delete(o.suspended, by)
+	v.mu.Unlock()
+	lives := v.node.lives(by)
+	v.mu.Lock()
+	for _, w := range list {
+		o.flight.count(-o.flight.longBytes(w))
+		err := error(ErrBusy)
+		if lives && v.maySequence(&w.hold) {
+			err = v.refusal(w)
+		}
+		if !o.refuses(w, err) {
+			v.sequence(w)
+		}
+	}
+	v.admit()
+	refused := v.dropRefused(nil)
+	v.mu.Unlock()
+	v.node.finish(refused)
+	v.node.Kick()
+	v.node.sendAnswers()
+}
+
+// lives asks the process that forwards requests by a link whether it is still there. Any answer will do, an error too.
+// A process that stands still does not answer. Then other requests wait for the range as long as a command may be under
+// way, and the link is closed, so that its other requests cause no more waits.
+func (n *Node) lives(by *link.Link) bool {
+	l := n.linkTo(by.Peer)
+	if l == nil || l.Incarnation != by.Incarnation {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(n.ctx, n.timing.Fresh)
 	defer cancel()
 	answer, err := l.Call(wire.Header{}, wire.StateSum, nil, nil, ctx.Done())
 	if errors.Is(err, link.ErrCancelled) {
-		r.by.Fail(link.ErrLate)
+		by.Fail(link.ErrLate)
 		return false
 	}
 	return answer.Answered

@@ -2,14 +2,19 @@ package replication
 
 import (
 	"bytes"
+	"errors"
 	"net"
+	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/twinsan/twinsan/dedup"
+	"github.com/twinsan/twinsan/lsfs/device/devicetest"
 	"github.com/twinsan/twinsan/replication/link"
 	"github.com/twinsan/twinsan/replication/wire"
+	"github.com/twinsan/twinsan/tests/lab"
 )
 
 // forwardedBy has the owner read a write of a block that a process of a node has forwarded.
@@ -19,11 +24,11 @@ func (b *bench) forwardedBy(node NodeID, inc Incarnation, data []byte) (l *link.
 	b.t.Cleanup(func() { there.Close() })
 	l = link.New(node, here, a.now, a.timing.Late)
 	l.Incarnation = inc
-	return l, b.forwardedOn(a, l, data)
+	return l, b.forwardedOn(a, l, 0, data)
 }
 
-func (b *bench) forwardedOn(a *testNode, l *link.Link, data []byte) (answers func() int) {
-	body := wire.ForwardBody{Op: uint8(OpWrite), Len: uint64(len(data)), Stamp: int64(a.now()),
+func (b *bench) forwardedOn(a *testNode, l *link.Link, off uint64, data []byte) (answers func() int) {
+	body := wire.ForwardBody{Op: uint8(OpWrite), Off: off, Len: uint64(len(data)), Stamp: int64(a.now()),
 		Sum: dedup.Sum(data)}
 	h := wire.Header{Type: wire.Forward, Volume: 1, Epoch: uint64(b.record().Epoch)}
 	if err := a.serveForward(l, h, wire.AppendForward(nil, &body), data); err != nil {
@@ -77,7 +82,7 @@ func TestForwarderStandsStill(t *testing.T) {
 	still.Store(true)
 	l, _ := b.forwardedBy(3, door.cfg.Incarnation, pattern(0, 4096))
 	for i := range uint64(7) {
-		b.forwardedOn(a, l, pattern(i, 4096))
+		b.forwardedOn(a, l, 0, pattern(i, 4096))
 	}
 	began := time.Now()
 	a.write(t, 0, pattern(9, 4096))
@@ -87,4 +92,159 @@ func TestForwarderStandsStill(t *testing.T) {
 	if got := a.read(t, 0, 4096); !bytes.Equal(got, pattern(9, 4096)) {
 		t.Error("it was replaced")
 	}
+}
+
+// doorTrip is the time from a question of the owner to the answer of a farDoor.
+const doorTrip = 200 * time.Millisecond
+
+// farDoor is a mirror of nodes 1 and 2 in virtual time, and node 3 without a copy.
+type farDoor struct {
+	*bench
+	owner, door *testNode
+	replica     *devicetest.Disk
+	questions   atomic.Int32
+}
+
+// withFarDoor runs a test, and then checks that no write stays counted or locked.
+func withFarDoor(t *testing.T, test func(*testing.T, *farDoor)) {
+	synctest.Test(t, func(t *testing.T) {
+		b, line := &farDoor{bench: newBench(t)}, &lab.Line{}
+		b.members = []NodeID{1, 2, 3}
+		b.inVirtualTime()
+		line.Set(0, doorTrip/2)
+		b.wire = func(from, to NodeID, c net.Conn) net.Conn {
+			if from == 1 && to == 3 {
+				return questioned{line.Put(c), &b.questions}
+			}
+			return c
+		}
+		disks, start, _ := b.onDisks(3)
+		defer b.stopAll()
+		b.owner, _ = b.pairBy(start, 8<<20)
+		b.door, b.replica = start(3), disks[2]
+		eventually(t, "the links", func() bool { return b.owner.linkTo(3) != nil && b.door.linkTo(1) != nil })
+		b.door.read(t, 0, blockSize)
+		v := b.owner.Volume(1)
+		test(t, b)
+		synctest.Wait()
+		if long := b.owner.works.flood.bytes.Load(); long != 0 || !v.locks.clear(0, 8<<20/blockSize) {
+			t.Errorf("%d bytes stay counted, or a range stays locked", long)
+		}
+	})
+}
+
+// questioned is a connection that counts the questions of lives.
+type questioned struct {
+	net.Conn
+	count *atomic.Int32
+}
+
+func (c questioned) Write(p []byte) (int, error) {
+	question := wire.AppendFrame(nil, wire.Header{Type: wire.Call, Flags: uint8(wire.StateSum)}, nil, nil)
+	c.count.Add(int32(bytes.Count(p, question[:24]))) // up to its volume
+	return c.Conn.Write(p)
+}
+
+// TestStraysShareQuestion (Z1): writes that get their ranges at one moment cause one question.
+func TestStraysShareQuestion(t *testing.T) {
+	withFarDoor(t, func(t *testing.T, b *farDoor) {
+		const writes = 8
+		v, all := b.owner.Volume(1), &hold{end: writes, exclusive: true}
+		if err := v.lock(all, nil, nil); err != nil {
+			t.Fatal(err)
+		}
+		data := pattern(1, writes*blockSize)
+		var hosts sync.WaitGroup
+		for i := range uint64(writes) {
+			hosts.Go(func() { b.door.write(t, i*blockSize, data[i*blockSize:][:blockSize]) })
+		}
+		synctest.Wait()
+		v.unlockRange(all)
+		hosts.Wait()
+		if n := b.questions.Load(); n != 1 {
+			t.Errorf("%d questions", n)
+		}
+		if !bytes.Equal(b.owner.read(t, 0, len(data)), data) {
+			t.Error("the volume has other content")
+		}
+	})
+}
+
+// TestStrayPartsTogether: no part of a long write waits for the commit of the one before.
+func TestStrayPartsTogether(t *testing.T) {
+	withFarDoor(t, func(t *testing.T, b *farDoor) {
+		const parts = 3
+		release := b.replica.Hold(devicetest.Write)
+		var host sync.WaitGroup
+		host.Go(func() { b.door.write(t, 0, pattern(1, parts*partBytes)) })
+		time.Sleep(doorTrip * 3 / 2)
+		if n := b.owner.Volume(1).Status().InFlight; n != parts {
+			t.Errorf("%d parts are in flight", n)
+		}
+		release()
+		host.Wait()
+		b.equal()
+	})
+}
+
+// TestAnswerIsForEarlierWrites (Z1): a node answers a question and ends. The owner reads another write of it while that
+// answer is under way. Its initiator may have repeated that write already.
+func TestAnswerIsForEarlierWrites(t *testing.T) {
+	withFarDoor(t, func(t *testing.T, b *farDoor) {
+		first, second := pattern(1, blockSize), pattern(2, blockSize)
+		l, _ := b.forwardedBy(3, b.door.cfg.Incarnation, first)
+		time.Sleep(doorTrip * 3 / 4)
+		b.stop(3, b.door)
+		b.forwardedOn(b.owner, l, blockSize, second)
+		got := b.owner.read(t, 0, 2*blockSize)
+		if !bytes.Equal(got[:blockSize], first) || !dedup.IsZero(got[blockSize:]) {
+			t.Errorf("the first write has effect: %t, the second: %t", bytes.HasPrefix(got, first),
+				bytes.HasSuffix(got, second))
+		}
+	})
+}
+
+// TestWhileSuspended (Z1, W1): a write gets no number if its link or its owner's reign ends before the answer comes.
+func TestWhileSuspended(t *testing.T) {
+	for name, meanwhile := range map[string]func(*farDoor, *link.Link){
+		"the link ends": func(_ *farDoor, l *link.Link) { l.Fail(errors.New("cut")) },
+		"the owner is deposed": func(b *farDoor, _ *link.Link) {
+			b.amend(func(r *Record) { r.Owner, r.InSync = 2, []NodeID{2} })
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFarDoor(t, func(t *testing.T, b *farDoor) {
+				before := b.owner.store.Stats().BlocksNew
+				l, _ := b.forwardedBy(3, b.door.cfg.Incarnation, pattern(1, longBytes))
+				time.Sleep(doorTrip / 2)
+				meanwhile(b, l)
+				time.Sleep(doorTrip)
+				if b.owner.store.Stats().BlocksNew != before || !dedup.IsZero(b.door.read(t, 0, blockSize)) {
+					t.Error("the write was stored")
+				}
+			})
+		})
+	}
+}
+
+// TestSuspendedFlood (L7): long writes that wait for an answer postpone others. These go on even if all of them are refused.
+func TestSuspendedFlood(t *testing.T) {
+	withFarDoor(t, func(t *testing.T, b *farDoor) {
+		b.owner.works.flood.bytes.Add(floodBytes)
+		defer b.owner.works.flood.bytes.Add(-floodBytes)
+		l, _ := b.forwardedBy(3, b.door.cfg.Incarnation, pattern(0, partBytes))
+		const parts = floodBytes/floodShare/partBytes + 1 // fill the share of the volume
+		for i := uint64(1); i < parts; i++ {
+			b.forwardedOn(b.owner, l, i*partBytes, pattern(i, partBytes))
+		}
+		l.Fail(errors.New("cut"))
+		began := time.Now()
+		if b.owner.write(t, parts*partBytes, pattern(parts, blockSize)); time.Since(began) > 0 {
+			t.Error("a short write has waited")
+		}
+		b.owner.write(t, parts*partBytes, pattern(parts, partBytes))
+		if took := time.Since(began); took != doorTrip {
+			t.Errorf("a long write took %s", took)
+		}
+	})
 }

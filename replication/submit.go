@@ -46,8 +46,7 @@ func (v *Volume) submitHere(r *Request) {
 	case r.Op == OpRead && v.policy.asks(v.lease.Load()) && v.readWarm(r):
 	case r.Op == OpRead || r.Op == OpExtents:
 		v.node.spawn(func() { v.readSlow(r) })
-	case (r.Op == OpWrite || r.Op == OpCompareAndWrite || r.Op == OpOrWrite) && r.blockBytes() <= partBytes,
-		r.Op == OpWrite && !v.mayBeStray(r):
+	case r.Op == OpWrite, (r.Op == OpCompareAndWrite || r.Op == OpOrWrite) && r.blockBytes() <= partBytes:
 		v.writer.submit(r)
 	default:
 		ownData(r)
@@ -56,8 +55,8 @@ func (v *Volume) submitHere(r *Request) {
 }
 
 // slow executes requests that lock their ranges once, and wait for each of their operations: unmaps, WRITE SAME, clones
-// (C4) and changes of the state (C2). If they are longer than a part, it also gets COMPARE AND WRITE (C1), ORWRITE and
-// writes that may be stray (Z1).
+// (C4) and changes of the state (C2). If they are longer than a part, it also gets COMPARE AND WRITE (C1) and
+// ORWRITE.
 func (v *Volume) slow(r *Request) {
 	var err error
 	switch r.Op {

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/twinsan/twinsan/replication/link"
 	"github.com/twinsan/twinsan/replication/reign"
 	"github.com/twinsan/twinsan/vol"
 )
@@ -99,7 +100,7 @@ func newVolume(n *Node, rec Record) *Volume {
 	v.owner.givenUp.site, v.owner.flight.flood = s, &n.works.flood
 	v.owner.retiredAt = reign.Never
 	v.owner.syncing, v.owner.failing = map[NodeID]*resyncState{}, map[NodeID]failing{}
-	v.owner.unfinished = map[NodeID]*unfinished{}
+	v.owner.unfinished, v.owner.suspended = map[NodeID]*unfinished{}, map[*link.Link][]*work{}
 	o := &v.state
 	o.site, o.of, o.member, o.sessions = s, v, &v.membership, &v.sessions
 	o.works, o.peers, o.doors, o.send = &n.works, &n.peers, &n.doors, n.Kick

@@ -57,7 +57,6 @@ type sequencing interface {
 	enqueue(w *work) bool
 	// execute sequences an operation inside a locked range and returns when it has committed.
 	execute(w *work, h *hold) (vol.OpID, error)
-	mayBeStray(r *Request) bool
 }
 
 // submit is the write path: reduce, lock, sequence. It does not block, and a write of one part
@@ -158,7 +157,7 @@ func (x *writer) part(off uint64, data []byte, ask, r *Request, then func(error)
 		return
 	}
 	w.ask, w.req, w.then = ask, r, then
-	if h.edges.count > 0 || ask.Op != OpWrite || x.of.mayBeStray(ask) {
+	if h.edges.count > 0 || ask.Op != OpWrite {
 		w.hold = h
 		x.rewrite(w, off, data)
 		return
@@ -208,8 +207,6 @@ func (x *writer) modify(r *Request) error {
 	defer x.of.unlockRange(h)
 	e := edit{x, &x.stored, h}
 	switch r.Op {
-	case OpWrite:
-		return e.overlay(r.Off, r.Data, r.Atomic)
 	case OpUnmap:
 		return e.unmap(r.Off, r.Len)
 	case OpWriteSame:
