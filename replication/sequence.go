@@ -31,8 +31,8 @@ func (v *Volume) enqueue(w *work) bool {
 	return true
 }
 
-// admit lets postponed writes go on as far as there is room (L7). Retiring writes make room, or else a goroutine waits
-// for the link. The caller has mu, and calls dropRefused.
+// admit lets postponed writes go on as far as there is room (L7). Writes that retire or are resumed make room, or else
+// a goroutine waits for the link. The caller has mu, and calls dropRefused.
 func (v *Volume) admit() {
 	o := &v.owner
 	for v.locks.postponed > 0 && !o.flight.flooded() {

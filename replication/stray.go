@@ -32,7 +32,7 @@ func (v *Volume) astray(r *Request) bool {
 func (v *Volume) suspend(w *work) {
 	o, by := &v.owner, w.ask.by
 	w.hold.term, w.hold.waited = v.term, true
-	o.flight.count(o.flight.longBytes(w))
+	o.flight.countSuspended(w, 1)
 	if o.suspended[by] = append(o.suspended[by], w); len(o.suspended[by]) == 1 {
 		v.node.spawn(func() { v.resume(by) })
 	}
@@ -49,7 +49,7 @@ func (v *Volume) resume(by *link.Link) {
 	lives := v.node.lives(by)
 	v.mu.Lock()
 	for _, w := range list {
-		o.flight.count(-o.flight.longBytes(w))
+		o.flight.countSuspended(w, -1)
 		err := error(ErrBusy)
 		if lives && v.maySequence(&w.hold) {
 			err = v.refusal(w)

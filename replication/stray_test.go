@@ -3,6 +3,7 @@ package replication
 import (
 	"bytes"
 	"errors"
+	"math"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -102,6 +103,7 @@ type farDoor struct {
 	*bench
 	owner, door *testNode
 	replica     *devicetest.Disk
+	rate        atomic.Int64 // of the link to the replica
 	questions   atomic.Int32
 }
 
@@ -112,22 +114,26 @@ func withFarDoor(t *testing.T, test func(*testing.T, *farDoor)) {
 		b.members = []NodeID{1, 2, 3}
 		b.inVirtualTime()
 		line.Set(0, doorTrip/2)
+		b.rate.Store(math.MaxInt64)
 		b.wire = func(from, to NodeID, c net.Conn) net.Conn {
 			if from == 1 && to == 3 {
 				return questioned{line.Put(c), &b.questions}
+			}
+			if from == 1 {
+				return paced{c, &b.rate}
 			}
 			return c
 		}
 		disks, start, _ := b.onDisks(3)
 		defer b.stopAll()
-		b.owner, _ = b.pairBy(start, 8<<20)
+		b.owner, _ = b.pairBy(start, 16<<20)
 		b.door, b.replica = start(3), disks[2]
 		eventually(t, "the links", func() bool { return b.owner.linkTo(3) != nil && b.door.linkTo(1) != nil })
 		b.door.read(t, 0, blockSize)
 		v := b.owner.Volume(1)
 		test(t, b)
 		synctest.Wait()
-		if long := b.owner.works.flood.bytes.Load(); long != 0 || !v.locks.clear(0, 8<<20/blockSize) {
+		if long := b.owner.works.flood.bytes.Load(); long != 0 || !v.locks.clear(0, 16<<20/blockSize) {
 			t.Errorf("%d bytes stay counted, or a range stays locked", long)
 		}
 	})
@@ -246,5 +252,25 @@ func TestSuspendedFlood(t *testing.T) {
 		if took := time.Since(began); took != doorTrip {
 			t.Errorf("a long write took %s", took)
 		}
+	})
+}
+
+// TestShortBesideStrays (L7): long writes do not fill a slow link all at once when their answer comes.
+func TestShortBesideStrays(t *testing.T) {
+	withFarDoor(t, func(t *testing.T, b *farDoor) {
+		b.rate.Store(16 << 20)
+		var hosts sync.WaitGroup
+		for i := range uint64(48) {
+			hosts.Go(func() { b.door.write(t, (i+1)*partBytes, pattern(i, partBytes)) })
+		}
+		for i := range uint64(10) {
+			time.Sleep(doorTrip / 2)
+			began := time.Now()
+			if b.owner.write(t, 0, pattern(i, blockSize)); time.Since(began) > 200*time.Millisecond {
+				t.Errorf("short write %d took %s", i, time.Since(began))
+			}
+		}
+		hosts.Wait()
+		b.equal()
 	})
 }
