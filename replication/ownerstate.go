@@ -63,9 +63,10 @@ type follower struct {
 
 // failing counts the resyncs that have failed in a row with one process of a replica.
 type failing struct {
-	times  int
-	link   *link.Link // of the last one
-	reason error      // of the last one
+	times    int
+	forgings int        // of these, the failures at a snapshot
+	link     *link.Link // of the last one
+	reason   error      // of the last one
 }
 
 // with returns true if the failures are those of the process at the other end of l.

@@ -17,7 +17,8 @@ const (
 )
 
 // vainWork is a snapshot whose forging has failed. Each attempt begins it anew, which may take hours and fill the
-// replica's pool. So from retrySoon failures on, a pause is vainShare times as long as the forging took.
+// replica's pool. So from retrySoon failures on, a pause is vainShare times as long as the forging took, unless it
+// was the first forging to fail.
 type vainWork struct {
 	snapshot vol.ID
 	took     time.Duration
@@ -55,9 +56,12 @@ func (s *resync) failed(err error) time.Duration {
 	v.mu.Lock()
 	f := v.owner.failing[s.peer]
 	if !f.with(s.link) {
-		f.times = 0
+		f = failing{}
 	}
-	f = failing{f.times + 1, s.link, err}
+	f.times, f.link, f.reason = f.times+1, s.link, err
+	if s.vain.snapshot != 0 {
+		f.forgings++
+	}
 	v.owner.failing[s.peer] = f
 	v.mu.Unlock()
 	if f.times < retrySoon {
@@ -67,7 +71,11 @@ func (s *resync) failed(err error) time.Duration {
 		v.node.cfg.Event(levelWarn, "resync-failing",
 			fmt.Sprintf("volume %d: node %d does not come in sync, and is tried again: %v", v.id, s.peer, err))
 	}
-	return max(min(retryFirst<<min(f.times-retrySoon+1, 8), retryMax), vainShare*s.vain.took)
+	again := min(retryFirst<<min(f.times-retrySoon+1, 8), retryMax)
+	if f.forgings <= 1 {
+		return again // the cause may have gone, and a long pause is a long time with too few copies
+	}
+	return max(again, vainShare*s.vain.took)
 }
 
 // mayFit returns true if the snapshot at which the attempt has failed is deleted, or if the replica has gained more

@@ -143,3 +143,22 @@ func TestSnapshotDoesNotFit(t *testing.T) {
 		})
 	}
 }
+
+// TestPauseAfterForgings (Y12): the long pause comes after the second failed forging, whatever else has failed.
+func TestPauseAfterForgings(t *testing.T) {
+	t.Parallel()
+	a, _ := newBench(t).pair(1 << 20)
+	s := &resync{v: a.Volume(1), peer: 3} // no real resync counts its failures
+	s.link = a.linkTo(2)
+	for forgings := 1; forgings <= 2; forgings++ {
+		for range retrySoon {
+			if s.vain = (vainWork{}); s.failed(errNoStream) > retryMax {
+				t.Error("a long pause, although no forging has failed")
+			}
+		}
+		s.vain = vainWork{snapshot: 77, took: time.Hour}
+		if pause := s.failed(ErrNoSpace); (pause > retryMax) != (forgings == 2) {
+			t.Errorf("a pause of %s after %d forgings", pause, forgings)
+		}
+	}
+}
