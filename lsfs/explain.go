@@ -375,6 +375,9 @@ func (x *explainer) result() *Explanation {
 	}
 	slices.SortFunc(e.List, func(a, b VolumeShare) int { return cmp.Compare(a.ID, b.ID) })
 	unique := min(scale(x.unique*dedup.BlockSize), e.Mapped)
+	// Volumes cannot store more than they mapped when they were counted. The excess was written since.
+	excess := max(e.Volumes-unique, 0)
+	e.Volumes, e.Unsettled = e.Volumes-excess, e.Unsettled+excess
 	e.Deduplicated = e.Mapped - unique
 	e.Compressed = unique - e.Volumes
 	if x.progress != nil {

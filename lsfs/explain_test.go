@@ -28,7 +28,7 @@ func mustAddUp(tb testing.TB, e *Explanation) {
 	if sum != e.Size {
 		tb.Errorf("the parts make %d, the pool has %d: %+v", sum, e.Size, e)
 	}
-	if e.Deduplicated < 0 || e.Mapped != e.Deduplicated+e.Compressed+e.Volumes {
+	if e.Deduplicated < 0 || e.Compressed < 0 || e.Mapped != e.Deduplicated+e.Compressed+e.Volumes {
 		tb.Errorf("%d mapped is not %d deduplicated, %d compressed and %d stored", e.Mapped, e.Deduplicated,
 			e.Compressed, e.Volumes)
 	}
@@ -297,4 +297,33 @@ func TestExplain(t *testing.T) {
 		}
 		mustClose(t, s)
 	})
+}
+
+// lateWrites is a store that is written to at the end of a count.
+type lateWrites struct {
+	core
+	write func()
+}
+
+func (s lateWrites) usage() usage {
+	s.write()
+	return s.core.usage()
+}
+
+// TestExplainWhileFilled: data that comes during the count is unsettled, and does not show as a loss by compression.
+func TestExplainWhileFilled(t *testing.T) {
+	t.Parallel()
+	s := newRig(t, 1, 32<<20).start()
+	defer mustClose(t, s)
+	mustCreate(t, s, 1, 2)
+	c := newClient(t, s)
+	c.must(c.write(1, 1, 0, noise(1)))
+	late := lateWrites{core{s}, func() { c.must(c.write(1, 2, 1, noise(2))) }}
+	e, err := explain(t.Context(), late, true, explainWindow, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if mustAddUp(t, e); e.Volumes != dedup.BlockSize || e.Unsettled != dedup.BlockSize {
+		t.Errorf("%+v", e)
+	}
 }
