@@ -56,11 +56,12 @@ func (b *bench) doorTable(ctx context.Context) (_ string, err error) {
 // doorsAt adds the rows of one access. The ways take turns.
 func (b *bench) doorsAt(ctx context.Context, t *strings.Builder, ways []target, r row) error {
 	b.say("%s, depth %d", r.name(), r.depth)
+	args := append(r.flags(), "--bs", r.bs, "--iodepth", fmt.Sprint(r.depth), "--size", fmt.Sprint(b.sizeMiB<<20),
+		"--runtime", lab.Seconds(b.runtime))
 	columns := make([][3][]float64, len(ways))
 	for range b.rounds {
 		for i, way := range ways {
-			got, err := lab.RunLoad(ctx, b.iscsiload, append(r.flags(), "--bs", r.bs, "--iodepth", fmt.Sprint(r.depth),
-				"--size", fmt.Sprint(b.sizeMiB<<20), "--runtime", lab.Seconds(b.runtime), "--pid", way.pids, way.url)...)
+			got, err := lab.RunLoad(ctx, b.iscsiload, append(args, "--pid", way.pids, way.url)...)
 			if err != nil {
 				return err
 			}
