@@ -30,3 +30,26 @@ func TestCrew(t *testing.T) {
 		c.wait()
 	})
 }
+
+// News from outside may start a function just when the last one has ended, and wait is about to return.
+func TestCrewRunsBesideWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for range 100 {
+			var c crew
+			var ran atomic.Bool
+			stop, end := make(chan struct{}), make(chan struct{})
+			c.init(stop)
+			close(stop)
+			c.join()
+			go c.wait()
+			synctest.Wait()
+			c.leave()
+			c.run(func() { <-end; ran.Store(true) })
+			synctest.Wait()
+			close(end)
+			if c.wait(); !ran.Load() {
+				t.Fatal("wait has returned before the function")
+			}
+		}
+	})
+}

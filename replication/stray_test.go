@@ -233,7 +233,7 @@ func TestWhileSuspended(t *testing.T) {
 	}
 }
 
-// TestSuspendedFlood (L7): long writes that wait for an answer postpone others. These go on even if all of them are refused.
+// TestSuspendedFlood (L7): long writes that wait for an answer postpone others, which go on after a refusal too.
 func TestSuspendedFlood(t *testing.T) {
 	withFarDoor(t, func(t *testing.T, b *farDoor) {
 		b.owner.works.flood.bytes.Add(floodBytes)
