@@ -11,9 +11,8 @@ import (
 // of them, on links and on disks. So the long writes among them are bounded, and the others are postponed (L7).
 type flight struct {
 	queue
-	long      int // bytes of long writes
-	suspended int // of these, the bytes of writes that still wait for their number (stray.go)
-	flood     *flood
+	long  int // bytes of long writes
+	flood *flood
 }
 
 // flood is the long writes that all volumes of a node have in flight.
@@ -28,10 +27,6 @@ const (
 	floodBytes = 16 << 20
 	floodShare = 16
 )
-
-// suspendedBytes bounds the long writes that are suspended, because these go onto the links all at once. It allows
-// 2 GiB/s with a round trip of 1 ms.
-const suspendedBytes = 2 << 20
 
 func (f *flight) push(w *work) {
 	f.queue.push(w)
@@ -51,13 +46,6 @@ func (f *flight) count(bytes int) {
 	}
 }
 
-// countSuspended adds a write that is suspended (d is 1), or removes it (-1).
-func (f *flight) countSuspended(w *work, d int) {
-	bytes := d * f.longBytes(w)
-	f.suspended += bytes
-	f.count(bytes)
-}
-
 // longBytes returns the bytes of a long write that can be postponed, and 0 for any other operation. A write that locks
 // its range first cannot be postponed. If it counted, such writes could keep the postponed ones waiting for ever.
 func (f *flight) longBytes(w *work) int {
@@ -67,10 +55,9 @@ func (f *flight) longBytes(w *work) int {
 	return len(w.buf)
 }
 
-// flooded says whether long writes should wait until others have committed, or have got their number.
+// flooded says whether long writes should wait until others have committed.
 func (f *flight) flooded() bool {
-	return f.suspended >= suspendedBytes ||
-		f.long*floodShare >= f.flood.most && f.flood.bytes.Load() >= int64(f.flood.most)
+	return f.long*floodShare >= f.flood.most && f.flood.bytes.Load() >= int64(f.flood.most)
 }
 
 // backlogged returns a link to a replica on which long writes should wait for their turn, or nil. next is the volume's

@@ -2,6 +2,7 @@ package replication
 
 import (
 	"cmp"
+	"slices"
 	"sync/atomic"
 
 	"github.com/twinsan/twinsan/vol"
@@ -25,6 +26,7 @@ type hold struct {
 	passed     bool // its write has a number, and rangeLock.passed has its edges
 	granted    bool
 	waited     bool          // it was not granted at once
+	confirmed  bool          // its sender has answered since it was first granted (Z1)
 	blocks     bool          // it is or was the blocker of a waiter
 	blocker    *hold         // of a waiter: one that it conflicts with; nil: that has left
 	work       *work         // sequenced when granted; nil: ready is closed
@@ -60,6 +62,16 @@ func (l *holdList) push(h *hold) {
 		l.head = h
 	}
 	l.tail = h
+}
+
+func (l *holdList) pushFront(h *hold) {
+	h.prev, h.next = nil, l.head
+	if l.head != nil {
+		l.head.prev = h
+	} else {
+		l.tail = h
+	}
+	l.head = h
 }
 
 func (l *holdList) remove(h *hold) {
@@ -236,6 +248,17 @@ func (l *rangeLock) postpone(h *hold) {
 	l.postponed++
 }
 
+// postponeGranted makes holders the first postponed waiters, in their order. So no other hold gets their ranges. None
+// of them may have passed its edges.
+func (l *rangeLock) postponeGranted(list []*hold) {
+	for _, h := range slices.Backward(list) {
+		l.revoke(h)
+		h.blocker, h.waited = &l.gate, true
+		l.waiters.pushFront(h)
+		l.postponed++
+	}
+}
+
 // admit lets the oldest postponed waiter go on, as if its blocker had left.
 func (l *rangeLock) admit(next func(*work)) {
 	for w := l.waiters.head; w != nil; w = w.next {
@@ -253,6 +276,14 @@ func (l *rangeLock) grant(h *hold) {
 	l.holders(h).push(h)
 	if h.exclusive {
 		l.alone++
+	}
+}
+
+func (l *rangeLock) revoke(h *hold) {
+	h.granted = false
+	l.holders(h).remove(h)
+	if h.exclusive {
+		l.alone--
 	}
 }
 
@@ -295,13 +326,10 @@ func (l *rangeLock) leave(h *hold) {
 		l.passed.remove(h)
 	}
 	h.blocker, h.passed = nil, false
-	if !h.granted {
+	if h.granted {
+		l.revoke(h)
+	} else {
 		l.waiters.remove(h)
-		return
-	}
-	l.holders(h).remove(h)
-	if h.granted = false; h.exclusive {
-		l.alone--
 	}
 }
 

@@ -3,8 +3,10 @@ package replication
 import (
 	"bytes"
 	"math/rand/v2"
+	"slices"
 	"testing"
 
+	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -77,6 +79,31 @@ func TestRangeLockPostponed(t *testing.T) {
 	}
 	if l.admit(func(*work) {}); !first.granted || second.granted {
 		t.Errorf("granted: %t for the first, %t for the second", first.granted, second.granted)
+	}
+}
+
+// TestRangeLockPostponesHolders (Z1, L7): holders that are postponed stay before all waiters, and keep their order.
+func TestRangeLockPostponesHolders(t *testing.T) {
+	var l rangeLock
+	write := func(block vol.BlockNo) *hold {
+		return &hold{start: block, end: block + 1, exclusive: true, work: &work{op: lsfs.Op{Start: block}}}
+	}
+	first, second, earlier, later := write(1), write(2), write(1), write(2)
+	l.acquire(first)
+	l.acquire(second)
+	l.acquire(earlier)
+	l.postpone(write(3))
+	l.postponeGranted([]*hold{first, second})
+	l.acquire(later)
+	var order []vol.BlockNo
+	for l.postponed > 0 {
+		l.admit(func(w *work) { order = append(order, w.op.Start) })
+	}
+	if !slices.Equal(order, []vol.BlockNo{1, 2, 3}) || earlier.granted || later.granted {
+		t.Errorf("granted: blocks %v, a waiter from before: %t, one from after: %t", order, earlier.granted, later.granted)
+	}
+	if l.release(first, func(*work) {}); !earlier.granted {
+		t.Error("the waiter still waits")
 	}
 }
 
@@ -176,6 +203,12 @@ func TestRangeLockRandom(t *testing.T) {
 		}
 		if r.IntN(16) == 0 {
 			l.admit(nil)
+		}
+		for h := range live {
+			if h.granted && h.exclusive && r.IntN(64) == 0 {
+				h.ready = make(chan struct{})
+				l.postponeGranted([]*hold{h})
+			}
 		}
 		for a := range live {
 			if a.exclusive && a.end > a.start && l.clear(a.start, a.end) {

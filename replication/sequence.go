@@ -31,8 +31,8 @@ func (v *Volume) enqueue(w *work) bool {
 	return true
 }
 
-// admit lets postponed writes go on as far as there is room (L7). Writes that retire or are resumed make room, or else
-// a goroutine waits for the link. The caller has mu, and calls dropRefused.
+// admit lets postponed writes go on as far as there is room (L7). Retiring writes make room, or else a goroutine waits
+// for the link. The caller has mu, and calls dropRefused.
 func (v *Volume) admit() {
 	o := &v.owner
 	for v.locks.postponed > 0 && !o.flight.flooded() {
@@ -70,7 +70,7 @@ func (v *Volume) admitAfter(l *link.Link) {
 func (v *Volume) start(w *work) {
 	switch {
 	case v.owner.refuses(w, v.refusal(w)):
-	case v.astray(w.ask):
+	case !w.hold.confirmed && v.astray(w.ask):
 		v.suspend(w)
 	default:
 		v.sequence(w)

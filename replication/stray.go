@@ -27,12 +27,10 @@ func (v *Volume) astray(r *Request) bool {
 }
 
 // suspend keeps w in its locked range until its sender has answered. All writes of a link that are suspended when a
-// question leaves share it, and then a commit. Long ones count as in flight meanwhile, so that others are postponed
-// (L7). Called with mu.
+// question leaves share it, and then a commit. Called with mu.
 func (v *Volume) suspend(w *work) {
 	o, by := &v.owner, w.ask.by
 	w.hold.term, w.hold.waited = v.term, true
-	o.flight.countSuspended(w, 1)
 	if o.suspended[by] = append(o.suspended[by], w); len(o.suspended[by]) == 1 {
 		v.node.spawn(func() { v.resume(by) })
 	}
@@ -40,6 +38,8 @@ func (v *Volume) suspend(w *work) {
 
 // resume asks the process at the other end of a link, and sequences its suspended writes if it lives. The answer proves
 // nothing for writes that lock their ranges after the question has left: these wait for another one.
+//
+// Long writes would fill the links all at once, so they are postponed first (L7).
 func (v *Volume) resume(by *link.Link) {
 	o := &v.owner
 	v.mu.Lock()
@@ -48,16 +48,19 @@ func (v *Volume) resume(by *link.Link) {
 	v.mu.Unlock()
 	lives := v.node.lives(by)
 	v.mu.Lock()
+	var long []*hold
 	for _, w := range list {
-		o.flight.countSuspended(w, -1)
-		err := error(ErrBusy)
-		if lives && v.maySequence(&w.hold) {
-			err = v.refusal(w)
-		}
-		if !o.refuses(w, err) {
-			v.sequence(w)
+		w.hold.confirmed = lives
+		switch {
+		case !lives || !v.maySequence(&w.hold):
+			o.refuses(w, ErrBusy)
+		case o.flight.longBytes(w) > 0:
+			long = append(long, &w.hold)
+		default:
+			v.start(w)
 		}
 	}
+	v.locks.postponeGranted(long)
 	v.admit()
 	refused := v.dropRefused(nil)
 	v.mu.Unlock()

@@ -233,24 +233,62 @@ func TestWhileSuspended(t *testing.T) {
 	}
 }
 
-// TestSuspendedFlood (L7): long writes that wait for an answer postpone others, which go on after a refusal too.
-func TestSuspendedFlood(t *testing.T) {
+// TestLongBesideSuspended (Z1, L7): long writes that wait for an answer hold up neither each other nor those of other
+// nodes, even on a node that is flooded.
+func TestLongBesideSuspended(t *testing.T) {
 	withFarDoor(t, func(t *testing.T, b *farDoor) {
 		b.owner.works.flood.bytes.Add(floodBytes)
 		defer b.owner.works.flood.bytes.Add(-floodBytes)
+		const parts = 32
+		data := pattern(1, parts*partBytes)
+		var hosts sync.WaitGroup
+		began := time.Now()
+		for i := range uint64(parts) {
+			hosts.Go(func() { b.door.write(t, i*partBytes, data[i*partBytes:][:partBytes]) })
+		}
+		time.Sleep(doorTrip / 2)
+		if b.owner.write(t, parts*partBytes, pattern(2, partBytes)); time.Since(began) > doorTrip*3/4 {
+			t.Errorf("a write through the owner ended after %s", time.Since(began))
+		}
+		if hosts.Wait(); time.Since(began) > 3*doorTrip {
+			t.Errorf("the writes through the door took %s", time.Since(began))
+		}
+		if !bytes.Equal(b.owner.read(t, 0, len(data)), data) {
+			t.Error("the volume has other content")
+		}
+	})
+}
+
+// TestRepeatedBehindPostponed (Z1): a node answers and ends, and its long writes are still postponed. They do not
+// replace what the initiator writes through another node.
+func TestRepeatedBehindPostponed(t *testing.T) {
+	withFarDoor(t, func(t *testing.T, b *farDoor) {
+		b.owner.works.flood.bytes.Add(floodBytes)
+		defer b.owner.works.flood.bytes.Add(-floodBytes)
+		release := b.replica.Hold(devicetest.Write)
+		const parts = floodBytes/floodShare/partBytes + 3 // two more than fill the share of the volume
 		l, _ := b.forwardedBy(3, b.door.cfg.Incarnation, pattern(0, partBytes))
-		const parts = floodBytes/floodShare/partBytes + 1 // fill the share of the volume
 		for i := uint64(1); i < parts; i++ {
 			b.forwardedOn(b.owner, l, i*partBytes, pattern(i, partBytes))
 		}
-		l.Fail(errors.New("cut"))
-		began := time.Now()
-		if b.owner.write(t, parts*partBytes, pattern(parts, blockSize)); time.Since(began) > 0 {
-			t.Error("a short write has waited")
+		time.Sleep(doorTrip * 5 / 2)
+		if n := b.owner.Volume(1).Status().InFlight; n != parts-2 {
+			t.Errorf("%d of %d writes are in flight", n, parts)
 		}
-		b.owner.write(t, parts*partBytes, pattern(parts, partBytes))
-		if took := time.Since(began); took != doorTrip {
-			t.Errorf("a long write took %s", took)
+		b.stop(3, b.door)
+		var hosts sync.WaitGroup
+		newer := pattern(parts, blockSize)
+		for i := range uint64(parts) {
+			hosts.Go(func() { b.owner.write(t, i*partBytes, newer) })
+		}
+		synctest.Wait()
+		release()
+		hosts.Wait()
+		for i := range uint64(parts) {
+			got := b.owner.read(t, i*partBytes, 2*blockSize)
+			if !bytes.HasPrefix(got, newer) || !bytes.HasSuffix(got, pattern(i, partBytes)[blockSize:2*blockSize]) {
+				t.Errorf("write %d has replaced the newer one, or has no effect", i)
+			}
 		}
 	})
 }
