@@ -22,10 +22,25 @@ const shortTransfer = 64 << 10
 // that stalled initiators hold the memory.
 const lineMax = time.Second
 
+// pools have a target's memory for data in transfer.
+type pools struct {
+	buffers *bufferPool
+	// firstBursts has the unsolicited data of writes that wait for a buffer. It is a pool of its own, so that these
+	// never take the memory for which they wait. Nobody waits in its line.
+	firstBursts *bufferPool
+}
+
+func newPools(l *Limits) pools {
+	return pools{newBufferPool(l.Buffers, l.Buffers/16), newBufferPool(l.FirstBursts, l.FirstBursts)}
+}
+
+// inUse returns the bytes on loan.
+func (p pools) inUse() int64 { return p.buffers.inUse() + p.firstBursts.inUse() }
+
 // bufferPool lends the memory for data in transfer and bounds it (BOUNDED). A transfer gets its
-// whole buffer at once, so it never waits while holding a part. When there is no memory the task
-// waits in line; the target's granter goroutine serves the line. No call leaves this file with
-// pool.mu held.
+// whole buffer at once, so it never waits while holding a part of the same pool. When there is no memory
+// the task waits in line; the target's granter goroutine serves the line. No call leaves this file
+// with pool.mu held.
 //
 // Beyond its first transfer an account gets no more than it leaves free, and a part is kept for
 // short transfers. So an initiator that takes no answers, or sends no data, blocks only its own
@@ -44,15 +59,30 @@ type bufferPool struct {
 	round uint64 // counts calls of serve
 }
 
-// account is what one connection has borrowed. The pool's mutex guards it.
+// account is what one connection has borrowed for one purpose. The pool's mutex guards it.
 type account struct {
 	lent   int64
 	passed uint64 // the round of serve that passed over a waiter of this account
 }
 
+// accounts are those of one connection. Short transfers have their own, so that they do not wait behind its long ones.
+type accounts struct {
+	short, long account // in pools.buffers
+	firstBursts account // in pools.firstBursts
+}
+
+// of returns the account for a transfer of n bytes.
+func (a *accounts) of(n uint32) *account {
+	if n <= shortTransfer {
+		return &a.short
+	}
+	return &a.long
+}
+
 // lease is one buffer on loan; the zero value is no buffer. It must be released exactly once.
 type lease struct {
 	buf     []byte // whole buffer, 4 KiB aligned
+	pool    *bufferPool
 	account *account
 }
 
@@ -67,10 +97,10 @@ type waiter struct {
 	prev, next *waiter
 }
 
-func newBufferPool(limit int64) *bufferPool {
+func newBufferPool(limit, share int64) *bufferPool {
 	return &bufferPool{
 		limit:   max(limit, 2<<maxBufferShift),
-		share:   max(limit/16, 1<<maxBufferShift),
+		share:   max(share, 1<<maxBufferShift),
 		granted: make(chan struct{}, 1),
 	}
 }
@@ -118,7 +148,7 @@ func (p *bufferPool) try(a *account, n uint32) (lease, bool) {
 	}
 	buf := p.takeLocked(a, class, size)
 	p.mu.Unlock()
-	return lease{allocated(buf, size), a}, true
+	return lease{allocated(buf, size), p, a}, true
 }
 
 // takeLocked accounts for a buffer and returns a free one, or nil when one has
@@ -198,11 +228,11 @@ func (p *bufferPool) unlinkLocked(w *waiter) {
 }
 
 // release gives a buffer back.
-func (p *bufferPool) release(l lease) {
+func (l lease) release() {
 	if l.buf == nil {
 		return
 	}
-	size := int64(len(l.buf))
+	p, size := l.pool, int64(len(l.buf))
 	class := bits.Len64(uint64(size)) - 1 - minBufferShift
 	p.mu.Lock()
 	p.lent -= size
@@ -260,7 +290,7 @@ func (p *bufferPool) serve() (*waiter, bool) {
 	class := bits.Len64(uint64(w.size)) - 1 - minBufferShift
 	buf := p.takeLocked(w.account, class, w.size)
 	p.mu.Unlock()
-	w.got = lease{allocated(buf, w.size), w.account}
+	w.got = lease{allocated(buf, w.size), p, w.account}
 	return w, true
 }
 

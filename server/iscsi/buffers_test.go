@@ -11,7 +11,7 @@ import (
 // TestShareOfOthers: an initiator that has used up its own share and waits keeps no other from free
 // memory.
 func TestShareOfOthers(t *testing.T) {
-	p := newBufferPool(32 << 20)
+	p := newBufferPool(32<<20, 8<<20)
 	var greedy, other account
 	full, ok := p.try(&greedy, 8<<20)
 	if !ok {
@@ -25,7 +25,7 @@ func TestShareOfOthers(t *testing.T) {
 	if !ok {
 		t.Error("refused, though there is memory and nobody waits for it")
 	}
-	p.release(l)
+	l.release()
 	if _, ok := p.try(&greedy, 4<<10); ok {
 		t.Error("past the share")
 	}
@@ -41,20 +41,20 @@ func TestShareOfOthers(t *testing.T) {
 	if _, ok := p.wait(&second, nil, &other, 8<<20); ok {
 		t.Fatal("more than there is")
 	}
-	p.release(rest[0])
+	rest[0].release()
 	if _, ok := p.try(new(account), 4<<10); ok {
 		t.Error("jumped the line")
 	}
 	if got, ok := p.serve(); !ok || got != &second {
 		t.Fatal("not served")
 	}
-	p.release(second.got)
-	p.release(rest[1])
-	p.release(full)
+	second.got.release()
+	rest[1].release()
+	full.release()
 	if got, ok := p.serve(); !ok || got != &w {
 		t.Fatal("not served")
 	}
-	p.release(w.got)
+	w.got.release()
 	if n := p.inUse(); n != 0 {
 		t.Errorf("%d bytes not returned", n)
 	}
@@ -99,7 +99,7 @@ func TestStandingStill(t *testing.T) {
 // TestLineStops: a long transfer that finds no room stops the line for a moment, so that short ones
 // do not starve it, but not for as long as others stand still.
 func TestLineStops(t *testing.T) {
-	p := newBufferPool(32 << 20)
+	p := newBufferPool(32<<20, 8<<20)
 	var long, short account
 	held := make([]lease, 3)
 	for i := range held {
@@ -121,12 +121,12 @@ func TestLineStops(t *testing.T) {
 	if !ok {
 		t.Error("waits behind one that stands still")
 	}
-	p.release(l)
-	p.release(held[0])
+	l.release()
+	held[0].release()
 	if got, ok := p.serve(); !ok || got != &w {
 		t.Fatal("the long one is not served when there is room")
 	}
-	p.release(w.got)
-	p.release(held[1])
-	p.release(held[2])
+	w.got.release()
+	held[1].release()
+	held[2].release()
 }

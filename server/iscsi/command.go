@@ -121,9 +121,9 @@ func (c *connection) startRead(t *task) {
 		return
 	}
 	if t.InLen > 0 {
-		l, ok := c.target.buffers.try(&c.account, t.InLen)
+		l, ok := c.target.buffers.try(c.accounts.of(t.InLen), t.InLen)
 		if !ok {
-			c.waitForMemory(t, t.InLen)
+			c.waitForMemory(t)
 			return
 		}
 		t.lease = l
@@ -137,13 +137,13 @@ func (c *connection) startRead(t *task) {
 	d.Execute(&t.Task)
 }
 
-// waitForMemory parks a task in line for a buffer of n bytes.
-func (c *connection) waitForMemory(t *task, n uint32) {
+// waitForMemory parks a task in line for the buffer of its Data-In.
+func (c *connection) waitForMemory(t *task) {
 	c.mu.Lock()
 	c.collectLocked(t)
 	t.queued = true
 	c.counts.waits++
-	if l, ok := c.target.buffers.wait(&t.wait, t, &c.account, n); ok {
+	if l, ok := c.target.buffers.wait(&t.wait, t, c.accounts.of(t.InLen), t.InLen); ok {
 		t.wait.got = l
 		c.mu.Unlock()
 		t.memoryGranted()
@@ -166,12 +166,8 @@ func (c *connection) startWrite(t *task, data []byte) {
 		c.target.device.Execute(&t.Task)
 		return
 	}
-	l, ok := c.target.buffers.try(&c.account, t.OutLen)
-	if !ok && len(data) == 0 && !t.unsolicited {
-		c.waitForMemory(t, t.OutLen) // the data are asked for when there is memory
-		return
-	}
-	if !ok { // the data come, or have come, unsolicited
+	l, ok := c.lendForWrite(t)
+	if !ok {
 		t.refuse(c.loadStatus())
 		c.forget(t)
 		if t.unsolicited {
@@ -182,15 +178,32 @@ func (c *connection) startWrite(t *task, data []byte) {
 		return
 	}
 	t.lease = l
-	copy(l.buf[:t.OutLen], data)
+	copy(l.buf, data)
 	c.mu.Lock()
 	c.collectLocked(t)
 	if t.Aborted.Load() {
 		c.reapLocked(t)
 	} else if !t.unsolicited {
-		c.sendR2TsLocked(t)
+		c.solicitLocked(t)
 	}
 	c.mu.Unlock()
+}
+
+// lendForWrite returns a buffer for all data of a write, or else one for those that come unsolicited; the write then
+// waits for memory when it has these. A refusal would cost much more: initiators pause, shorten their queues, and
+// give up after some attempts.
+func (c *connection) lendForWrite(t *task) (lease, bool) {
+	if l, ok := c.target.buffers.try(c.accounts.of(t.OutLen), t.OutLen); ok {
+		return l, true
+	}
+	unsolicited := t.got
+	if t.unsolicited {
+		unsolicited = min(c.params.firstBurst, t.OutLen)
+	}
+	if unsolicited == 0 {
+		return lease{}, true
+	}
+	return c.target.firstBursts.try(&c.accounts.firstBursts, unsolicited)
 }
 
 // loadStatus is the status of a command for which there is no memory (SAM-5 "Status codes"): BUSY

@@ -83,14 +83,14 @@ func (t *task) memoryGranted() {
 		if t.begun {
 			c.forget(t)
 		}
-		c.target.buffers.release(t.wait.got)
+		t.wait.got.release()
 		c.mu.Lock()
 		c.finishLocked(t)
 		c.mu.Unlock()
 		return
 	}
 	t.queued = false
-	t.lease = t.wait.got
+	t.moveTo(t.wait.got)
 	if t.Aborted.Load() {
 		c.reapLocked(t)
 		c.mu.Unlock()
@@ -110,7 +110,7 @@ func (t *task) memoryGranted() {
 		c.mu.Unlock()
 		c.target.device.Execute(&t.Task)
 	default:
-		c.sendR2TsLocked(t)
+		c.solicitLocked(t)
 		c.mu.Unlock()
 	}
 }

@@ -94,8 +94,8 @@ type connection struct {
 	leaving atomic.Bool // read nothing more, start nothing more
 	reset   atomic.Bool // dropped, and the peer must not learn of it before its tasks are aborted and without effect
 
-	account account // under bufferPool.mu
-	pended  bool    // in Target.pending, under its mutex
+	accounts accounts
+	pended   bool // in Target.pending, under its mutex
 
 	// changed says that out.writing, tasks.active or out.unsent went down, or that a second has passed.
 	changed sync.Cond

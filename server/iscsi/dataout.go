@@ -10,9 +10,17 @@ import (
 // errDataOut ends a connection whose Data-Out PDUs contradict the R2Ts.
 var errDataOut = errors.New("Data-Out PDU out of sequence")
 
-// sendR2TsLocked asks for the data that a parked task still needs, as many
-// bursts at a time as negotiated.
-func (c *connection) sendR2TsLocked(t *task) {
+// solicitLocked asks for the data that a parked task still needs, as many bursts at a time as negotiated. A task whose
+// buffer is too short for them waits in line for memory first. No unsolicited data are due.
+func (c *connection) solicitLocked(t *task) {
+	if len(t.lease.buf) < int(t.OutLen) {
+		c.counts.waits++
+		l, ok := c.target.buffers.wait(&t.wait, t, c.accounts.of(t.OutLen), t.OutLen)
+		if t.queued = !ok; t.queued {
+			return
+		}
+		t.moveTo(l)
+	}
 	if t.asked < t.got {
 		t.asked = t.got
 	}
@@ -141,7 +149,7 @@ func (c *connection) dataArrivedLocked(t *task, h *pdu.Header, badDigest bool) {
 	}
 	wanted := t.verdict == scsi.WantData && !t.failed
 	if wanted && !t.unsolicited && !t.queued {
-		c.sendR2TsLocked(t)
+		c.solicitLocked(t)
 	}
 	if t.unsolicited || t.count > 0 || t.queued || wanted && t.asked < t.OutLen {
 		c.mu.Unlock()

@@ -83,9 +83,9 @@ func (c *connection) end(tb testing.TB, d *memoryDevice) {
 	c.dropOutputLocked() // long reads wait in it, in buffers of their own
 	c.mu.Unlock()
 	if tasks != 0 || active != 0 || len(c.tasks.managements) != 0 || len(d.state) != 0 ||
-		c.target.buffers.inUse() != 0 || c.tasks.solicited != 0 {
+		c.target.pools.inUse() != 0 || c.tasks.solicited != 0 {
 		tb.Fatalf("left: %d tasks, %d active, %d functions, %d with the device server, %d bytes, %d R2Ts",
-			tasks, active, len(c.tasks.managements), len(d.state), c.target.buffers.inUse(), c.tasks.solicited)
+			tasks, active, len(c.tasks.managements), len(d.state), c.target.pools.inUse(), c.tasks.solicited)
 	}
 }
 

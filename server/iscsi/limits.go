@@ -40,10 +40,12 @@ type Limits struct {
 	Window         int
 	Immediate      int
 	TaskManagement int
-	// Buffers bounds the memory for data in transfer, bytes; one session gets at most a sixteenth,
-	// or one transfer. R2Ts and reads wait for memory; writes with unsolicited data end with BUSY
-	// or TASK SET FULL.
+	// Buffers bounds the memory for data in transfer, bytes; the long transfers of one session get
+	// at most a sixteenth, or one transfer. Beyond that R2Ts and reads wait for memory.
 	Buffers int64
+	// FirstBursts bounds the memory for the unsolicited data of writes that wait for memory, bytes.
+	// Beyond that such writes end with BUSY or TASK SET FULL.
+	FirstBursts int64
 	// Unsent bounds the bytes of replies that the initiator has not taken; at the bound no more of
 	// its PDUs are read. After WriteTime the connection is closed, and so is one on which a single
 	// PDU takes that long to come.
@@ -77,6 +79,7 @@ func DefaultLimits() Limits {
 		Immediate:          4,
 		TaskManagement:     8,
 		Buffers:            256 << 20,
+		FirstBursts:        128 << 20,
 		Unsent:             4 << 20,
 		WriteTime:          30 * time.Second,
 		PingAfter:          15 * time.Second,
@@ -104,6 +107,7 @@ func (l Limits) withDefaults() Limits {
 	or(&l.Immediate, d.Immediate)
 	or(&l.TaskManagement, d.TaskManagement)
 	or(&l.Buffers, d.Buffers)
+	or(&l.FirstBursts, d.FirstBursts)
 	or(&l.Unsent, d.Unsent)
 	or(&l.WriteTime, d.WriteTime)
 	or(&l.PingAfter, d.PingAfter)

@@ -419,7 +419,7 @@ func TestStrayData(t *testing.T) {
 	conn.mu.Lock()
 	close(manage)
 	time.Sleep(5 * time.Millisecond)
-	b.buffers.release(all)
+	all.release()
 	time.Sleep(5 * time.Millisecond)
 	conn.mu.Unlock()
 	conn.mu.Lock()

@@ -249,7 +249,7 @@ func (c *connection) send() {
 // cleans up.
 func (c *connection) endWriteLocked(err error) {
 	for i := range c.out.spare.inserts {
-		c.target.buffers.release(c.out.spare.inserts[i].lease)
+		c.out.spare.inserts[i].lease.release()
 	}
 	c.counts.bytesOut += uint64(c.out.spare.size)
 	c.out.spare.empty()

@@ -67,7 +67,7 @@ func TestStalledReaderCatchesUp(t *testing.T) {
 	c.writeAll(0, want, 65536)
 	b.device.cached = false
 	var tags []uint32
-	for range 24 {
+	for range 15 { // within the share of a session, so that none waits for memory
 		tags = append(tags, c.command(pdu.SCSICommand{Final: true, Read: true, Expected: 1 << 20, CDB: read10(0, 2048)},
 			nil))
 		tags = append(tags, c.command(pdu.SCSICommand{Final: true, Read: true, Expected: 4096, CDB: read10(0, 8)}, nil))

@@ -78,7 +78,7 @@ func (c *connection) shut(gracefully bool) {
 // dropOutputLocked frees output that will not be sent any more.
 func (c *connection) dropOutputLocked() {
 	for _, i := range c.out.inserts {
-		c.target.buffers.release(i.lease)
+		i.lease.release()
 	}
 	c.out.empty()
 }

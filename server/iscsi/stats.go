@@ -111,7 +111,7 @@ func (t *Target) Stats() Stats {
 		HalfOpenEvicted: t.counters.evicted.Load(),
 		TaskManagement:  t.counters.taskManagement.Load(),
 		Rejects:         t.counters.rejects.Load(),
-		BuffersInUse:    t.buffers.inUse(),
+		BuffersInUse:    t.pools.inUse(),
 	}
 	t.mu.Lock()
 	st.Logins = maps.Clone(t.logins)

@@ -151,9 +151,9 @@ type Target struct {
 	event        func(Event)
 	listening    func(address string, err error)
 	login        loginConfig
-	buffers      *bufferPool
 	guard        guard
 	counters     counters
+	pools
 
 	firstStatSN uint32
 
@@ -228,7 +228,7 @@ func New(c Config) (*Target, error) {
 		t.awaitAborted = func() {}
 	}
 	t.born = t.now()
-	t.buffers = newBufferPool(t.limits.Buffers)
+	t.pools = newPools(&t.limits)
 	t.login.target, t.login.group, t.login.limits = t.name, c.PortGroup, &t.limits
 	t.login.directory, t.login.challenges, t.login.random = c.Directory, &challengeLedger{}, rand.Reader
 	return t, nil

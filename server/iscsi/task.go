@@ -64,6 +64,13 @@ type task struct {
 	queued bool // in line for memory
 }
 
+// moveTo gives the task a longer buffer, with the data that it has so far.
+func (t *task) moveTo(l lease) {
+	copy(l.buf, t.lease.buf)
+	t.lease.release()
+	t.lease = l
+}
+
 // tagBuckets is the size of the table of tasks by initiator task tag. It need
 // not grow: tasks are bounded by the window.
 const tagBuckets = 256
@@ -128,7 +135,7 @@ func (c *connection) freeTaskLocked(t *task) {
 	}
 	c.tasks.tags.remove(t)
 	c.tasks.solicited -= t.count
-	c.target.buffers.release(t.lease)
+	t.lease.release()
 	t.lease = lease{}
 	t.Out, t.In, t.OutBorrowed = nil, nil, false
 	t.state = taskFree
