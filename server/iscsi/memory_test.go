@@ -7,11 +7,14 @@ import (
 	"github.com/twinsan/twinsan/server/scsi"
 )
 
+// firstBurstsOfOne fit in the session of withoutMemory: it gets half of the seven eighths for long buffers.
+const firstBurstsOfOne = 28
+
 // withoutMemory returns a session whose share for long transfers is taken by a read, until the device's gate opens.
-func withoutMemory(t *testing.T, offers ...string) (b *bench, c *client, read uint32) {
+func withoutMemory(t *testing.T) (b *bench, c *client, read uint32) {
 	b = newBench(t, func(c *Config) { c.Limits.Buffers, c.Limits.FirstBursts = 8<<20, 16<<20 })
 	b.device.cached = false
-	c = dial(t, b).login(offers...)
+	c = dial(t, b).login()
 	b.device.gate(true)
 	read = c.command(pdu.SCSICommand{Final: true, Read: true, Expected: 8 << 20, CDB: read10(0, 16384)}, nil)
 	eventually(t, "the read", func() bool { return b.device.queued() == 1 })
@@ -90,9 +93,8 @@ func TestFirstBurstsAreBounded(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			b, c, _ := withoutMemory(t)
-			const room = 28 // a session gets half of the seven eighths for long buffers
 			data := make([]byte, 1<<20)
-			for range room {
+			for range firstBurstsOfOne {
 				c.beginWrite(0, data, firstBurst, firstBurst)
 			}
 			for _, immediate := range []int{firstBurst, 4096} {
@@ -100,11 +102,29 @@ func TestFirstBurstsAreBounded(t *testing.T) {
 					t.Errorf("%+v", p)
 				}
 			}
-			if st := b.Stats(); st.MemoryRefusals != 2 || st.BuffersInUse != 8<<20+room*firstBurst {
+			if st := b.Stats(); st.MemoryRefusals != 2 || st.BuffersInUse != 8<<20+firstBurstsOfOne*firstBurst {
 				t.Errorf("%+v", st)
 			}
 			end(c)
 			eventually(t, "only the read has memory", func() bool { return b.Stats().BuffersInUse == 8<<20 })
 		})
+	}
+}
+
+// TestRefusalsShrinkWindow: a host that repeats a refused write at once is soon stopped by its window.
+func TestRefusalsShrinkWindow(t *testing.T) {
+	b, c, _ := withoutMemory(t)
+	data := make([]byte, 1<<20)
+	for range firstBurstsOfOne {
+		c.beginWrite(0, data, firstBurst, firstBurst)
+	}
+	refused := 0
+	for c.quiet(); c.last.MaxCmdSN+1 != c.cmdSN; refused++ {
+		if p, _ := c.response(c.beginWrite(0, data, 512, firstBurst)); p.Status != statusTaskSetFull || refused > 200 {
+			t.Fatalf("attempt %d: %+v", refused, p)
+		}
+	}
+	if want := b.limits.Window - firstBurstsOfOne - 1; refused != want {
+		t.Errorf("%d refusals, want %d", refused, want)
 	}
 }

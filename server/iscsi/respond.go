@@ -77,6 +77,9 @@ func (c *connection) respondLocked(t *task) {
 	if t.Status != statusGood {
 		c.counts.failures++
 	}
+	if t.Write && (t.Status == statusBusy || t.Status == statusTaskSetFull) {
+		c.window.shrink(c.tasks.count - 1)
+	}
 	p := pdu.SCSIResponse{Status: t.Status, ITT: t.itt}
 	p.Overflow, p.Underflow, p.Residual = t.residual()
 	h := c.out.header()
@@ -93,12 +96,12 @@ func (c *connection) respondLocked(t *task) {
 	c.dataLocked(sense[:n])
 }
 
-// responseNumbersLocked returns the numbers of a task's last PDU: the task's place in the window
-// already counts as free.
+// responseNumbersLocked returns the numbers of a task's last PDU: the window is already as after
+// the task's end.
 func (c *connection) responseNumbersLocked(t *task) pdu.Numbers {
 	n := c.numbersLocked()
 	if !t.immediate {
-		n.MaxCmdSN++
+		n.MaxCmdSN += uint32(c.window.due())
 	}
 	return n
 }

@@ -1,6 +1,10 @@
 package iscsi
 
-import "github.com/twinsan/twinsan/server/iscsi/pdu"
+import (
+	"cmp"
+
+	"github.com/twinsan/twinsan/server/iscsi/pdu"
+)
 
 // window is the command window of a session (RFC 7143 section 4.2.2.1): which
 // command number comes next, which are taken, which have come already. All
@@ -12,12 +16,23 @@ import "github.com/twinsan/twinsan/server/iscsi/pdu"
 //
 // max - exp + 1 is the size less the commands under way; it grows only when one
 // of them ends, so max never goes back. The connection's mutex guards it.
+//
+// The size shrinks after a write was refused, and slowly grows again. So the queue
+// of an overloaded node stands at its hosts, and few writes are sent in vain.
 type window struct {
 	exp  uint32
 	max  uint32
 	came []bool // by CmdSN modulo its length: received ahead of exp
 	held int    // how many are set
+
+	size  int // places, free or taken
+	goal  int // size follows it, by one with each command that ends
+	full  int // the greatest size
+	ended int // commands since goal has changed
 }
+
+// windowMin is the size below which refusals do not shrink a window.
+const windowMin = 4
 
 // newWindow returns a window of size commands that expects the number first.
 func newWindow(first uint32, size int) window {
@@ -25,7 +40,8 @@ func newWindow(first uint32, size int) window {
 	for length < size {
 		length *= 2
 	}
-	return window{exp: first, max: first + uint32(size) - 1, came: make([]bool, length)}
+	return window{exp: first, max: first + uint32(size) - 1, came: make([]bool, length),
+		size: size, goal: size, full: size}
 }
 
 // arrival is what to do with a numbered PDU.
@@ -81,8 +97,24 @@ func (w *window) advance() {
 	w.exp++
 }
 
-// release gives a place back: the command has ended.
-func (w *window) release() { w.max++ }
+// due returns the places that the next release gives back: none, one or two.
+func (w *window) due() int { return 1 + cmp.Compare(w.goal, w.size) }
+
+// release notes that a command has ended. The goal grows by one for each window of commands.
+func (w *window) release() {
+	places := w.due()
+	w.max += uint32(places)
+	w.size += places - 1
+	if w.ended++; w.ended >= w.goal {
+		w.goal, w.ended = min(w.goal+1, w.full), 0
+	}
+}
+
+// shrink notes that a write is refused beside so many other commands. Leaving a quarter of these to other sessions
+// lets their windows become alike.
+func (w *window) shrink(others int) {
+	w.goal, w.ended = min(w.goal, max(others*3/4, windowMin)), 0
+}
 
 // nextCame reports whether the expected number has come ahead.
 func (w *window) nextCame() bool { return w.held > 0 && *w.slot(w.exp) }

@@ -37,3 +37,25 @@ func TestWindow(t *testing.T) {
 		}
 	}
 }
+
+// TestWindowAfterRefusal: the window shrinks to three quarters of the commands that had room, by keeping the places of
+// those that end, and later grows to its full size.
+func TestWindowAfterRefusal(t *testing.T) {
+	for others, least := range map[int]int{0: windowMin, 40: 30, 99: 74} {
+		w := newWindow(0xffffff00, 100)
+		w.shrink(others)
+		smallest := 100
+		for range 6000 {
+			w.advance()
+			limit := w.max + uint32(w.due())
+			if w.release(); w.max != limit {
+				t.Fatalf("the answer said %d, and the window ends at %d", limit, w.max)
+			}
+			smallest = min(smallest, int(w.max+1-w.exp))
+		}
+		// The goal grows while the window still shrinks.
+		if size := w.max + 1 - w.exp; smallest < least || smallest > least+10 || size != 100 {
+			t.Errorf("beside %d commands: down to %d, and %d at the end", others, smallest, size)
+		}
+	}
+}
