@@ -1,10 +1,16 @@
 package replication
 
-import "github.com/twinsan/twinsan/vol"
+import (
+	"sync/atomic"
 
-// doorState is for requests that another node executes. Volume.mu guards it.
+	"github.com/twinsan/twinsan/replication/link"
+	"github.com/twinsan/twinsan/vol"
+)
+
+// doorState is for requests that another node executes.
 type doorState struct {
-	held []heldRequest
+	held []heldRequest // Volume.mu guards it
+	long unanswered
 
 	// These never change.
 	route    func(*Request) // executes a request that was held, or forwards it
@@ -21,3 +27,31 @@ type heldRequest struct {
 }
 
 const maxHeld = 4096
+
+// unanswered bounds the long requests of a volume that the owner has not answered. Its disks may be slower than the
+// link, and a request that waits there for too long fails its path (Z3). So the others wait here (L7).
+type unanswered struct {
+	bytes atomic.Int64
+	flood *flood
+	line  link.Line
+}
+
+// forwardedFloods is the bound of a node's unanswered requests, in units of Config.Flood. They stand in one line with
+// those of the owner's hosts, so a lower bound would favour these.
+const forwardedFloods = 4
+
+func (u *unanswered) full() bool { return u.flood.full(int(u.bytes.Load())) }
+
+// crowded says whether a long request should wait for its turn.
+func (u *unanswered) crowded() bool { return u.line.Waits() || u.full() }
+
+// count adds the bytes of a request that is sent, or subtracts those of one that has ended.
+func (u *unanswered) count(bytes int) {
+	if bytes == 0 {
+		return
+	}
+	u.bytes.Add(int64(bytes))
+	if u.flood.bytes.Add(int64(bytes)); bytes < 0 {
+		u.line.Wake()
+	}
+}

@@ -15,10 +15,15 @@ type flight struct {
 	flood *flood
 }
 
-// flood is the long writes that all volumes of a node have in flight.
+// flood is the long writes that all volumes of a node have in flight, or have forwarded.
 type flood struct {
 	bytes atomic.Int64
 	most  int // see Config.Flood
+}
+
+// full says whether a volume that has so many of the bytes should add no more.
+func (f *flood) full(own int) bool {
+	return own*floodShare >= f.most && f.bytes.Load() >= int64(f.most)
 }
 
 // floodBytes of long writes keep a link of 10 Gbit/s busy, with 10 ms for a round trip and a flush. A volume always has
@@ -56,9 +61,7 @@ func (f *flight) longBytes(w *work) int {
 }
 
 // flooded says whether long writes should wait until others have committed.
-func (f *flight) flooded() bool {
-	return f.long*floodShare >= f.flood.most && f.flood.bytes.Load() >= int64(f.flood.most)
-}
+func (f *flight) flooded() bool { return f.flood.full(f.long) }
 
 // backlogged returns a link to a replica on which long writes should wait for their turn, or nil. next is the volume's
 // next number. They do not wait for a replica that has everything: only an unanswered operation shows that it is stuck

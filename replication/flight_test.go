@@ -43,3 +43,48 @@ func TestFlood(t *testing.T) {
 		})
 	}
 }
+
+// TestForwardedToSlowOwner (L7): hosts bring a node that is not the owner as many writes as the disks take in eight
+// seconds. No path fails, and a short write passes those that wait, even if a volume that hangs has the node's bound.
+func TestForwardedToSlowOwner(t *testing.T) {
+	t.Parallel()
+	const piece, bound = 128 << 10, 8 << 20
+	for name, c := range map[string]struct{ rate, others int64 }{
+		"alone":                      {bound / 3, 0},
+		"beside a volume that hangs": {bound / 8, bound},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			synctest.Test(t, func(t *testing.T) {
+				b := newBench(t)
+				b.flood = bound / forwardedFloods
+				b.inVirtualTime()
+				defer b.stopAll()
+				_, disk := b.onPaced(1, dir, 1<<30)
+				other, otherDisk := b.onPaced(2, dir, 1<<30)
+				b.create(4*bound, 1)
+				b.inSync(1, 2)
+				disk.Set(c.rate, 10*time.Millisecond)
+				otherDisk.Set(c.rate, 10*time.Millisecond)
+				other.forwards.flood.bytes.Add(c.others)
+				var hosts sync.WaitGroup
+				for i := range uint64(8 * c.rate / piece) {
+					hosts.Go(func() {
+						r := &Request{Op: OpWrite, Off: (1 + i) * piece, Len: piece, Data: pattern(i, piece)}
+						if err := other.do(r); err != nil {
+							t.Errorf("write %d: %v", i, err)
+						}
+					})
+					time.Sleep(time.Millisecond) // so the link is never full
+				}
+				began := time.Now()
+				if other.write(t, 0, pattern(0, blockSize)); time.Since(began) > 2*time.Second {
+					t.Errorf("a short write took %s", time.Since(began))
+				}
+				if hosts.Wait(); other.forwards.flood.bytes.Load() != c.others {
+					t.Errorf("%d bytes stay counted", other.forwards.flood.bytes.Load()-c.others)
+				}
+			})
+		})
+	}
+}

@@ -33,7 +33,7 @@ func (v *Volume) redirectAfter(r *Request, turn *link.Link) {
 	if l := v.ownerLink(); l != nil {
 		epoch := v.g.Record().Epoch
 		v.mu.Unlock()
-		if patient := l != turn && r.Op != OpRead && len(r.Data) >= forwardWaits; !n.forward(v, l, epoch, r, patient) {
+		if patient := l != turn && r.longData() > 0; !n.forward(v, l, epoch, r, patient) {
 			v.awaitTurn(r, l)
 		}
 		return
@@ -42,14 +42,25 @@ func (v *Volume) redirectAfter(r *Request, turn *link.Link) {
 	v.mu.Unlock()
 }
 
-// forwardWaits is the length of data from which a request waits for room on a crowded link.
+// forwardWaits is the length of data from which a request waits for room, on the link and at the owner.
 const forwardWaits = 16 << 10
 
-// awaitTurn redirects a request that has its own data when the link has room. In the link's queue it would grow too
-// old (Z3), and be sent again and again. BOUNDED: by the buffers of the hosts' sessions.
+// longData returns the bytes that r takes to the owner if they make it wait for room, and else 0.
+func (r *Request) longData() int {
+	if r.Op == OpRead || len(r.Data) < forwardWaits {
+		return 0
+	}
+	return len(r.Data)
+}
+
+// awaitTurn redirects a request that has its own data when the owner and the link have room. In their queues it would
+// grow too old (Z3). BOUNDED: by the buffers of the hosts' sessions.
 func (v *Volume) awaitTurn(r *Request, l *link.Link) {
 	v.node.spawn(func() {
-		l.WithRoom(func() { v.redirectAfter(r, l) })
+		u := &v.door.long
+		u.line.Pass(u.full, v.node.ctx.Done(), func() {
+			l.WithRoom(func() { v.redirectAfter(r, l) })
+		})
 		l.Send()
 		v.node.sendAnswers()
 	})
@@ -88,7 +99,7 @@ func (n *Node) SettleForwards() {
 }
 
 // forward sends a request to the owner, with the epoch in which it was accepted (Z2). It returns false, and sends
-// nothing, if the request is patient and the link is crowded.
+// nothing, if the request is patient and has to wait for room.
 func (n *Node) forward(v *Volume, l *link.Link, epoch vol.Epoch, r *Request, patient bool) bool {
 	b := wire.ForwardBody{
 		Op: uint8(r.Op), FUA: r.FUA, Atomic: r.Atomic, Off: r.Off, Len: r.Len,
@@ -108,7 +119,8 @@ func (n *Node) forward(v *Volume, l *link.Link, epoch vol.Epoch, r *Request, pat
 	ownData(r) // kept, to be sent again if the owner refuses
 	// Once r is in the table, another goroutine may complete it. So its data is copied to the link first.
 	abandoned, out := r.Abandoned, l.BeginExpress()
-	if patient && l.Crowded() { // under the link's lock, or all hosts of a burst would find room
+	// Under the link's lock, or all hosts of a burst would find room.
+	if patient && (l.Crowded() || v.door.long.crowded()) {
 		l.QueueExpress(out)
 		return false
 	}
@@ -118,7 +130,7 @@ func (n *Node) forward(v *Volume, l *link.Link, epoch vol.Epoch, r *Request, pat
 	out = wire.AppendForward(wire.Begin(out), &b)
 	metaLen := len(out) - at - wire.HeaderLen
 	out = append(out, data...)
-	id := n.forwards.add(forwarded{v, r, l, until})
+	id := n.forwards.add(forwarded{v, r, l, until, r.longData()})
 	h := wire.Header{Type: wire.Forward, Volume: uint64(v.id), Epoch: uint64(epoch), Seq: id}
 	out = wire.End(out, at, h, metaLen)
 	gone := abandoned != nil && abandoned.Load() // perhaps just before it was added to the table

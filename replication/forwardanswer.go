@@ -17,8 +17,7 @@ func (n *Node) forwardDone(h wire.Header, meta, data []byte) error {
 	}
 	f := &n.forwards
 	f.mu.Lock()
-	x, ok := f.open[h.Seq]
-	f.removeLocked(h.Seq)
+	x, ok := f.removeLocked(h.Seq)
 	f.mu.Unlock()
 	if !ok {
 		return nil

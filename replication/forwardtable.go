@@ -13,7 +13,8 @@ type forwarding struct {
 	open   map[uint64]forwarded
 	wanted []*settling
 
-	pool sync.Pool // of *servedRequest
+	flood flood     // see unanswered
+	pool  sync.Pool // of *servedRequest
 }
 
 type forwarded struct {
@@ -21,6 +22,7 @@ type forwarded struct {
 	r     *Request
 	l     *link.Link
 	until Instant // Z3
+	long  int     // r.longData
 }
 
 // settling waits until some forwarded requests are off the table.
@@ -38,12 +40,17 @@ func (f *forwarding) add(x forwarded) uint64 {
 	}
 	f.last++
 	f.open[f.last] = x
+	x.v.door.long.count(x.long)
 	return f.last
 }
 
 // removeLocked removes a request from the table.
-func (f *forwarding) removeLocked(id uint64) {
+func (f *forwarding) removeLocked(id uint64) (x forwarded, found bool) {
+	if x, found = f.open[id]; !found {
+		return x, false
+	}
 	delete(f.open, id)
+	x.v.door.long.count(-x.long)
 	for _, s := range f.wanted {
 		if s.left[id] {
 			if delete(s.left, id); len(s.left) == 0 {
@@ -51,6 +58,7 @@ func (f *forwarding) removeLocked(id uint64) {
 			}
 		}
 	}
+	return x, true
 }
 
 // Results of a forwarded request. Part of the wire format, do not change.

@@ -143,6 +143,7 @@ type bench struct {
 	memory map[NodeID]*memoryListener
 	clock  func() Instant // nil: the system's
 	budget int64          // of each node that starts; 0: the default
+	flood  int            // Config.Flood
 	books  map[NodeID]Notebook
 }
 
@@ -312,7 +313,7 @@ func (b *bench) startOver(id NodeID, store *lsfs.Store) *testNode {
 	}
 	n.Node = NewNode(Config{
 		Self: id, Incarnation: inc, Pool: n.faults, Key: b.key, Control: seat{b.court, id}, Transport: tcp{b, id},
-		Logger: log, Timing: b.timing, Clock: b.clock, Budget: b.budget,
+		Logger: log, Timing: b.timing, Clock: b.clock, Budget: b.budget, Flood: b.flood,
 		Event: func(_ slog.Level, code, text string) {
 			if b.told != nil {
 				b.told(id, code, text)

@@ -21,7 +21,7 @@ func (o *ordeal) awaitRelease() {
 func (p *process) leftovers() map[string]int {
 	left := map[string]int{
 		"bytes of operations":  int(p.works.used.Load()),
-		"bytes of long writes": int(p.works.flood.bytes.Load()),
+		"bytes of long writes": int(p.works.flood.bytes.Load() + p.forwards.flood.bytes.Load()),
 		"listed chunks":        missedRoom - int(p.missedRoom.Load()),
 		"resyncs":              int(p.resyncs.active.Load() + p.resyncs.lone.Load()),
 		"chunks under way":     int(p.resyncs.scheduled.flying + p.resyncs.unscheduled.flying),

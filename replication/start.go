@@ -28,6 +28,7 @@ func NewNode(cfg Config) *Node {
 	n.start.looked, n.beacons.now = make(chan struct{}), make(chan struct{}, 1)
 	n.works.budget, n.works.done = cfg.Budget, n.stored
 	n.works.flood.most = cmp.Or(cfg.Flood, floodBytes)
+	n.forwards.flood.most = forwardedFloods * n.works.flood.most
 	n.fetches.init(n)
 	n.missedRoom.Store(missedRoom)
 	if err := n.notes.open(cfg.Notebook, &n.missedRoom); err != nil {

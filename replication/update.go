@@ -96,6 +96,8 @@ func newVolume(n *Node, rec Record) *Volume {
 	v.copy.filling.site, v.copy.filling.of, v.copy.filling.fallbacks = s, v, &v.copy.fallbacks
 	v.copy.filling.missed, v.copy.filling.aside = &v.missed, aside{v}
 	v.door.route, v.door.redirect = v.route, v.redirect
+	v.door.long.flood = &n.forwards.flood
+	v.door.long.line.Init()
 	v.owner.mender = mender{site: s, of: v, aside: aside{v}, policy: &v.policy, reducers: &n.reducers}
 	v.owner.givenUp.site, v.owner.flight.flood = s, &n.works.flood
 	v.owner.retiredAt = reign.Never

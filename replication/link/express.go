@@ -18,18 +18,18 @@ type express struct {
 	spare []byte // used by the writer
 
 	full atomic.Bool // expressMax bytes wait
-	line             // callers of WithRoom
+	Line             // callers of WithRoom
 }
 
 // Crowded says whether an express frame with data should wait for its turn, by WithRoom.
-func (l *Link) Crowded() bool { return l.express.full.Load() || l.express.waiting.Load() > 0 }
+func (l *Link) Crowded() bool { return l.express.full.Load() || l.express.Waits() }
 
 // WithRoom calls queue when few express frames wait, or when the link is closed. Callers take turns.
-func (l *Link) WithRoom(queue func()) { l.express.pass(l.express.full.Load, l.closed, queue) }
+func (l *Link) WithRoom(queue func()) { l.express.Pass(l.express.full.Load, l.closed, queue) }
 
 // taken notes that the writer has taken the express frames. Called with mu.
 func (x *express) taken() {
 	if x.full.Swap(false) {
-		x.wake()
+		x.Wake()
 	}
 }

@@ -2,17 +2,21 @@ package link
 
 import "sync/atomic"
 
-// line is goroutines that wait for room on a link. They take turns.
-type line struct {
+// Line is goroutines that wait for room on a link, or at its other end. They take turns.
+type Line struct {
 	waiting atomic.Int32
 	turn    chan struct{} // has a value while one of them is first
 	room    chan struct{} // gets a value when there may be room
 }
 
-func (x *line) init() { x.turn, x.room = make(chan struct{}, 1), make(chan struct{}, 1) }
+// Init must be called before the first use.
+func (x *Line) Init() { x.turn, x.room = make(chan struct{}, 1), make(chan struct{}, 1) }
 
-// pass calls queue when the caller is first and full returns false, or when closed is closed.
-func (x *line) pass(full func() bool, closed <-chan struct{}, queue func()) {
+// Waits returns true if a goroutine is in the line.
+func (x *Line) Waits() bool { return x.waiting.Load() > 0 }
+
+// Pass calls queue when the caller is first and full returns false, or when closed is closed.
+func (x *Line) Pass(full func() bool, closed <-chan struct{}, queue func()) {
 	x.waiting.Add(1)
 	defer x.waiting.Add(-1)
 	x.turn <- struct{}{}
@@ -27,8 +31,8 @@ func (x *line) pass(full func() bool, closed <-chan struct{}, queue func()) {
 	queue()
 }
 
-// wake has the first goroutine look again.
-func (x *line) wake() {
+// Wake has the first goroutine look again.
+func (x *Line) Wake() {
 	select {
 	case x.room <- struct{}{}:
 	default:
@@ -41,7 +45,7 @@ const backlogMax = 1 << 20
 
 // backlog is what a link knows of the bytes that wait for it, and of the long frames that wait outside its queue.
 type backlog struct {
-	line               // callers of AfterBacklog
+	Line               // callers of AfterBacklog
 	taken atomic.Int64 // bytes that the writer has taken from out, and not written yet
 	// Short frames can keep the queue full for ever. So a long one also goes when twice the bytes of the one before it
 	// have been written. Two goroutines change this without a lock: a lost update only shifts one turn.
@@ -49,13 +53,13 @@ type backlog struct {
 }
 
 // Backlogged says whether a long frame should wait for its turn, by AfterBacklog.
-func (l *Link) Backlogged() bool { return l.long.waiting.Load() > 0 || l.full() }
+func (l *Link) Backlogged() bool { return l.long.Waits() || l.full() }
 
 // AfterBacklog calls queue when few bytes wait to be written, or when the link is closed. Callers take turns, and have
 // half of a link that others keep full. queue returns how many bytes it has queued.
 func (l *Link) AfterBacklog(queue func() int) {
 	b := &l.long
-	b.pass(func() bool { return b.debt.Load() > 0 && l.full() }, l.closed, func() {
+	b.Pass(func() bool { return b.debt.Load() > 0 && l.full() }, l.closed, func() {
 		b.debt.Store(min(b.debt.Load(), 0) + 2*int64(queue()))
 	})
 }
@@ -69,8 +73,8 @@ func (l *Link) full() bool {
 // passed notes that the writer has so many bytes left of the queue that it took.
 func (b *backlog) passed(left int) {
 	written := b.taken.Swap(int64(left)) - int64(left)
-	if b.waiting.Load() > 0 {
+	if b.Waits() {
 		b.debt.Store(max(b.debt.Load()-written, -expressEvery))
-		b.wake()
+		b.Wake()
 	}
 }

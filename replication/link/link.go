@@ -76,8 +76,8 @@ func New(peer reign.NodeID, c net.Conn, clock func() reign.Instant, late time.Du
 		Peer: peer, Drained: make(chan struct{}), conn: c, clock: clock, late: late,
 		calls: map[uint64]chan Reply{}, wake: make(chan struct{}, 1), closed: make(chan struct{}),
 	}
-	l.express.init()
-	l.long.init()
+	l.express.Init()
+	l.long.Init()
 	if t, ok := c.(interface{ NetConn() net.Conn }); ok {
 		c = t.NetConn()
 	}
