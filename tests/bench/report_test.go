@@ -79,9 +79,9 @@ func TestMachineRows(t *testing.T) {
 		"costs": "",
 		"64K":   "64K random write; 64K random, 70 % reads",
 		machineRows: "4K random write; 4K random write; 8K random write; 8K random write; 64K random write; " +
-			"4K random write; 3K sequential write; 63K sequential write; 64K random, 70 % reads",
+			"4K random write; 1M sequential write; 3K sequential write; 63K sequential write; 64K random, 70 % reads",
 		"70 % reads":  "64K random, 70 % reads",
-		"1M sequenti": "",
+		"1M sequenti": "1M sequential write",
 	} {
 		var names []string
 		for _, r := range allRows(1 << 30) {

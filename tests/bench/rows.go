@@ -167,6 +167,7 @@ func allRows(full int64) []row {
 		row{write: true, random: true, bs: "8k", size: full, depth: 32, sessions: 1, far: true, group: machineRows},
 		row{write: true, random: true, bs: "64k", size: full, depth: 16, sessions: 1, far: true, group: machineRows},
 		row{write: true, random: true, bs: "4k", size: full, depth: 128, sessions: 32, group: machineRows},
+		row{write: true, bs: "1m", size: full, depth: 64, sessions: 1, far: true, group: machineRows},
 		row{write: true, bs: "3k", size: full, depth: 8, sessions: 1, far: true, partial: true, group: machineRows},
 		row{write: true, bs: "63k", size: full, depth: 8, sessions: 1, far: true, partial: true, group: machineRows},
 		row{reads: 70, random: true, bs: "64k", size: full, depth: 16, sessions: 1, far: true, worn: true,
