@@ -29,7 +29,7 @@ type heldRequest struct {
 const maxHeld = 4096
 
 // unanswered bounds the long requests of a volume that the owner has not answered. Its disks may be slower than the
-// link, and a request that waits there for too long fails its path (Z3). So the others wait here (L7).
+// link, and beyond its budget it refuses requests until their paths fail (Z5). So the others wait here (L7).
 type unanswered struct {
 	bytes atomic.Int64
 	flood *flood

@@ -45,7 +45,8 @@ func TestFlood(t *testing.T) {
 }
 
 // TestForwardedToSlowOwner (L7): hosts bring a node that is not the owner as many writes as the disks take in eight
-// seconds. No path fails, and a short write passes those that wait, even if a volume that hangs has the node's bound.
+// seconds. They do not take the owner's budget, no path fails, and a short write passes those that wait, even if a
+// volume that hangs has the node's bound.
 func TestForwardedToSlowOwner(t *testing.T) {
 	t.Parallel()
 	const piece, bound = 128 << 10, 8 << 20
@@ -60,7 +61,7 @@ func TestForwardedToSlowOwner(t *testing.T) {
 				b.flood = bound / forwardedFloods
 				b.inVirtualTime()
 				defer b.stopAll()
-				_, disk := b.onPaced(1, dir, 1<<30)
+				owner, disk := b.onPaced(1, dir, 1<<30)
 				other, otherDisk := b.onPaced(2, dir, 1<<30)
 				b.create(4*bound, 1)
 				b.inSync(1, 2)
@@ -76,6 +77,9 @@ func TestForwardedToSlowOwner(t *testing.T) {
 						}
 					})
 					time.Sleep(time.Millisecond) // so the link is never full
+				}
+				if used := owner.works.used.Load(); used > 3*bound { // a work is twice as long as these writes
+					t.Errorf("the writes take %d bytes at the owner", used)
 				}
 				began := time.Now()
 				if other.write(t, 0, pattern(0, blockSize)); time.Since(began) > 2*time.Second {

@@ -2,7 +2,6 @@ package replication
 
 import (
 	"cmp"
-	"errors"
 	"slices"
 	"time"
 
@@ -141,66 +140,4 @@ func (n *Node) forward(v *Volume, l *link.Link, epoch vol.Epoch, r *Request, pat
 		n.endForwards(errNeverSent, func(x *forwarded) bool { return x.l == l && x.r == r })
 	}
 	return true
-}
-
-// A forwarded request without an answer completes only when it cannot take effect any more. Then the
-// initiator may repeat it, and no old command can overwrite newer data.
-
-// forwardsDrained ends requests that were sent on older links to a node that has greeted us on a new
-// one: it no longer reads the old ones.
-func (n *Node) forwardsDrained(l *link.Link) {
-	n.endForwards(ErrBusy, func(x *forwarded) bool { return x.l.Peer == l.Peer && x.l != l })
-}
-
-// forwardsMoved ends requests that wait for the answer of a node that does not own the volume any more:
-// whatever it did not commit will never take effect (M3).
-func (n *Node) forwardsMoved(v *Volume, owner NodeID) {
-	n.endForwards(ErrBusy, func(x *forwarded) bool { return x.v == v && x.l.Peer != owner })
-}
-
-// forwardsExpired ends requests that have waited too long: by now the owner refuses them (Z3). The path
-// fails, so that the initiator takes another one (Z5).
-func (n *Node) forwardsExpired(now Instant) {
-	n.endForwards(ErrUnavailable, func(x *forwarded) bool { return now > x.until })
-}
-
-// errNeverSent: a forwarded request has not left this node.
-var errNeverSent = errors.New("the link to the owner was gone")
-
-// endForwards ends the forwarded requests for which match returns true. They have got no answer. This node repeats
-// reads. Other requests complete with err, usually BUSY, and their initiators repeat them. BUSY means that a request
-// had no effect. So it is wrong for a request that may have taken effect and must not be executed twice (COMPARE AND
-// WRITE, a change of the state): the path fails, and the initiator looks at the medium itself (C1).
-func (n *Node) endForwards(err error, match func(*forwarded) bool) {
-	f := &n.forwards
-	var lost []forwarded
-	f.mu.Lock()
-	for id, x := range f.open {
-		if match(&x) {
-			lost = append(lost, x)
-			f.removeLocked(id)
-		}
-	}
-	f.mu.Unlock()
-	if len(lost) == 0 {
-		return
-	}
-	now := n.now()
-	for _, x := range lost {
-		if op := x.r.Op; op == OpRead || op == OpFlush || op == OpReadState || op == OpExtents {
-			x.v.mu.Lock()
-			x.v.holdLocked(x.r, now, false)
-			x.v.mu.Unlock()
-		} else {
-			end := err
-			switch {
-			case err == errNeverSent:
-				end = ErrBusy
-			case x.r.Op == OpCompareAndWrite || x.r.Op == OpState || x.r.Op == OpClone && x.r.overlaps(x.v.id):
-				end = ErrUnavailable // C1, C4: a second execution would have another result
-			}
-			endRequest(x.r, end)
-		}
-	}
-	n.sendAnswers()
 }

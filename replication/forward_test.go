@@ -1,9 +1,14 @@
 package replication
 
 import (
+	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/twinsan/twinsan/replication/link"
+	"github.com/twinsan/twinsan/replication/reign"
 )
 
 // A forwarded request whose answer never comes must not be called BUSY when it may
@@ -67,4 +72,93 @@ func TestRequestUsedAgain(t *testing.T) {
 	if err := <-done; err != nil {
 		t.Error(err)
 	}
+}
+
+// TestForwardedToBusyOwner (Z3): hosts bring the other node more reads than rotating disks do in Drop. No path fails
+// while the owner answers, up to Hold.
+func TestForwardedToBusyOwner(t *testing.T) {
+	t.Parallel()
+	const reads, stride = 400, 32 << 10
+	timing := reign.DefaultTiming
+	die := func(b *bench, n *testNode) {
+		n.failed.Store(true) // or it would answer the reads that its end cuts short
+		b.stop(1, n)
+	}
+	for name, c := range map[string]struct {
+		all   time.Duration           // what the owner's disk needs for the reads
+		then  func(*bench, *testNode) // happens to the owner a second after Drop, or nil
+		fails time.Duration           // when the path fails; 0: never
+	}{
+		"a long queue":         {all: 2 * timing.Drop},
+		"and the owner dies":   {all: 2 * timing.Drop, then: die},
+		"and the volume moves": {all: 2 * timing.Drop, then: func(b *bench, n *testNode) { n.moveTo(b.t, 2) }},
+		"a queue beyond Hold":  {all: 2 * timing.Hold, fails: timing.Hold},
+		"a disk that is stuck": {all: reads * 2 * timing.Drop, fails: timing.Drop},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			synctest.Test(t, func(t *testing.T) {
+				b := newBench(t)
+				b.inVirtualTime()
+				defer b.stopAll()
+				owner, disk := b.onPaced(1, dir, 1<<30)
+				other, _ := b.onPaced(2, dir, 1<<30)
+				b.mirror(owner, 1, 64<<20)
+				for i := range uint64(64) { // the first ones leave the cache
+					owner.write(t, i<<20, pattern(i, 1<<20))
+				}
+				disk.SetSeek(c.all / reads)
+				began := time.Now()
+				var hosts sync.WaitGroup
+				var fails atomic.Int64
+				for i := range uint64(reads) {
+					hosts.Go(func() {
+						r := &Request{Op: OpRead, Off: i * stride, Len: blockSize, Data: make([]byte, blockSize)}
+						if other.do(r) != nil {
+							fails.CompareAndSwap(0, int64(time.Since(began)))
+						}
+					})
+				}
+				if c.then != nil {
+					time.Sleep(timing.Drop + time.Second)
+					c.then(b, owner)
+				}
+				hosts.Wait()
+				if got := time.Duration(fails.Load()); got.Round(time.Second) != c.fails {
+					t.Errorf("the path failed after %s, want %s", got, c.fails)
+				}
+				if took := time.Since(began); took < timing.Drop {
+					t.Errorf("the reads took %s: they did not need the disk", took)
+				}
+			})
+		})
+	}
+}
+
+// TestRefusedBesideServed (Z5): the owner serves one volume, and refuses the reads of another one at once. Their path
+// fails after Drop.
+func TestRefusedBesideServed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBench(t)
+		b.inVirtualTime()
+		_, start, _ := b.onDisks(2)
+		_, other := b.pairBy(start, 1<<20)
+		defer b.stopAll()
+		unknown := b.record()
+		unknown.Volume = 2
+		b.court.mu.Lock()
+		b.court.records[2] = unknown
+		b.court.tell(2)
+		b.court.mu.Unlock()
+		eventually(t, "the other node knows the volume", func() bool { return other.Volume(2) != nil })
+		began, ended := time.Now(), make(chan error, 1)
+		go func() { ended <- other.on(2, &Request{Op: OpRead, Len: blockSize, Data: make([]byte, blockSize)}) }()
+		for len(ended) == 0 && time.Since(began) < other.timing.Drop+time.Second {
+			other.read(t, 0, blockSize)
+			time.Sleep(10 * time.Millisecond)
+		}
+		if len(ended) == 0 || <-ended != ErrUnavailable {
+			t.Errorf("the path has not failed after %s", time.Since(began))
+		}
+	})
 }

@@ -29,6 +29,9 @@ func (n *Node) forwardDone(h wire.Header, meta, data []byte) error {
 	}
 	switch res.Code {
 	case fwdGood:
+		if p := (*n.peers.Load())[x.l.Peer]; p != nil {
+			p.served.Store(int64(n.now()))
+		}
 		from := r.State
 		if err := takeResult(r, &res, data); err != nil {
 			endRequest(r, ErrUnavailable)
@@ -48,10 +51,7 @@ func (n *Node) forwardDone(h wire.Header, meta, data []byte) error {
 		endRequest(r, fwdErrors[res.Code])
 	case fwdBusy, fwdMoved, fwdBegun:
 		r.begun = r.begun || res.Code == fwdBegun
-		now := n.now()
-		x.v.mu.Lock()
-		x.v.holdLocked(r, now, res.Code == fwdMoved)
-		x.v.mu.Unlock()
+		n.holdAgain(&x, res.Code == fwdMoved)
 		if res.Code == fwdMoved {
 			x.v.state.attend(nil, 0)
 			x.v.retryHeld() // the newer state may have come meanwhile

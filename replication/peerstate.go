@@ -28,6 +28,7 @@ type peer struct {
 	echoed  atomic.Uint64
 	unheard atomic.Int32  // beacon intervals since this peer has sent or answered a beacon
 	greeted atomic.Int64  // Instant of its newest greeting to us
+	served  atomic.Int64  // Instant of its newest good answer to a forwarded request
 	newest  atomic.Uint64 // the highest incarnation that has greeted us or answered a greeting
 
 	stood     atomic.Pointer[map[vol.ID]wire.Position] // positions of its replicas when it greeted
