@@ -330,12 +330,20 @@ func TestReadStable(t *testing.T) {
 				}
 			})
 		}
-		for n := range rounds {
-			round(n + 1)
-		}
-		until(t, "something is read ahead", func() bool { return window != 0 || s.Stats().AheadBlocks > 0 })
-		close(stop)
-		group.Wait()
+		stopReaders := sync.OnceFunc(func() { close(stop); group.Wait() })
+		defer stopReaders()
+		written := uint64(0)
+		until(t, "something is read ahead", func() bool {
+			// In so small a volume two streams soon take all reads for late ones of their own, and read no further.
+			v.streams.mu.Lock()
+			clear(v.streams.all[:])
+			v.streams.live.Store(0)
+			v.streams.mu.Unlock()
+			written++
+			round(written)
+			return written >= rounds && (window != 0 || s.Stats().AheadBlocks > 0)
+		})
+		stopReaders()
 		mustCheck(t, s)
 		mustClose(t, s)
 	}
