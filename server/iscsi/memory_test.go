@@ -64,6 +64,34 @@ func TestWriteWaitsForMemory(t *testing.T) {
 	}
 }
 
+// TestReadsWaitForMemory: long reads get their buffers in order. A connection may end while they stand in line.
+func TestReadsWaitForMemory(t *testing.T) {
+	for name, closes := range map[string]bool{"served": false, "closed": true} {
+		t.Run(name, func(t *testing.T) {
+			b, c, first := withoutMemory(t)
+			reads := []uint32{first}
+			for range 3 {
+				reads = append(reads,
+					c.command(pdu.SCSICommand{Final: true, Read: true, Expected: 1 << 20, CDB: read10(0, 2048)}, nil))
+			}
+			if c.quiet(); b.device.queued() != 1 || b.Stats().MemoryWaits != 3 {
+				t.Fatalf("%d reads run: %+v", b.device.queued(), b.Stats())
+			}
+			if closes {
+				_ = c.conn.Close()
+				reads = nil
+			}
+			b.device.gate(false)
+			for _, itt := range reads {
+				if _, p := c.collect(itt); p.Status != statusGood {
+					t.Errorf("%+v", p)
+				}
+			}
+			eventually(t, "memory back", func() bool { return b.Stats().BuffersInUse == 0 })
+		})
+	}
+}
+
 // TestPastTheLine: short transfers, and writes whose data all come unsolicited, do not wait behind long ones.
 func TestPastTheLine(t *testing.T) {
 	b, c, read := withoutMemory(t)
@@ -84,8 +112,8 @@ func TestPastTheLine(t *testing.T) {
 	equal(t, got[:firstBurst], data)
 }
 
-// TestFirstBurstsAreBounded: without room for its unsolicited data a write is refused. An abort of those that wait, and
-// the end of their connection, return their memory.
+// TestFirstBurstsAreBounded: without room for its unsolicited data a write is refused. Waiting writes return their
+// memory when they are aborted, or when their connection ends.
 func TestFirstBurstsAreBounded(t *testing.T) {
 	for name, end := range map[string]func(*client){
 		"abort": func(c *client) { c.manage(scsi.AbortTaskSet, 0, pdu.NoTag, 0) },

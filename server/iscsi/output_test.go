@@ -61,13 +61,14 @@ func TestSlowReader(t *testing.T) {
 // TestStalledReaderCatchesUp: a reader that was slow for a while gets everything,
 // in order, with data sent from task buffers and from the output buffer.
 func TestStalledReaderCatchesUp(t *testing.T) {
-	b := newBench(t, nil)
+	// No read waits for memory, or the short ones would overtake it.
+	b := newBench(t, func(c *Config) { c.Limits.Buffers = 512 << 20 })
 	c := dial(t, b).login("MaxRecvDataSegmentLength=262144", "FirstBurstLength=65536")
 	want := pattern(1<<20, 7)
 	c.writeAll(0, want, 65536)
 	b.device.cached = false
 	var tags []uint32
-	for range 15 { // within the share of a session, so that none waits for memory
+	for range 24 {
 		tags = append(tags, c.command(pdu.SCSICommand{Final: true, Read: true, Expected: 1 << 20, CDB: read10(0, 2048)},
 			nil))
 		tags = append(tags, c.command(pdu.SCSICommand{Final: true, Read: true, Expected: 4096, CDB: read10(0, 8)}, nil))
