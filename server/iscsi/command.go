@@ -189,9 +189,9 @@ func (c *connection) startWrite(t *task, data []byte) {
 	c.mu.Unlock()
 }
 
-// lendForWrite returns a buffer for all data of a write, or else one for those that come unsolicited; the write then
-// waits for memory when it has these. A refusal would cost much more: initiators pause, shorten their queues, and
-// give up after some attempts.
+// lendForWrite returns a buffer for the whole write. If there is none, it returns a buffer for the unsolicited data,
+// and the write waits for memory after receiving them. A refusal would cost much more: initiators pause, shorten their
+// queues, and give up after some attempts.
 func (c *connection) lendForWrite(t *task) (lease, bool) {
 	if l, ok := c.target.buffers.try(c.accounts.of(t.OutLen), t.OutLen); ok {
 		return l, true

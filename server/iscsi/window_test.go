@@ -38,8 +38,8 @@ func TestWindow(t *testing.T) {
 	}
 }
 
-// TestWindowAfterRefusal: the window shrinks to three quarters of the commands that had room, by keeping the places of
-// those that end, and later grows to its full size.
+// TestWindowAfterRefusal: as commands end, the window shrinks to three quarters of the commands that had room. Later it
+// grows to its full size.
 func TestWindowAfterRefusal(t *testing.T) {
 	for others, least := range map[int]int{0: windowMin, 40: 30, 99: 74} {
 		w := newWindow(0xffffff00, 100)
