@@ -1,8 +1,6 @@
 package replication
 
 import (
-	"sync/atomic"
-
 	"github.com/twinsan/twinsan/replication/link"
 	"github.com/twinsan/twinsan/vol"
 )
@@ -31,27 +29,20 @@ const maxHeld = 4096
 // unanswered bounds the long requests of a volume that the owner has not answered. Its disks may be slower than the
 // link, and beyond its budget it refuses requests until their paths fail (Z5). So the others wait here (L7).
 type unanswered struct {
-	bytes atomic.Int64
-	flood *flood
-	line  link.Line
+	floodPart
+	line link.Line
 }
 
 // forwardedFloods is the bound of a node's unanswered requests, in units of Config.Flood. They stand in one line with
 // those of the owner's hosts, so a lower bound would favour these.
 const forwardedFloods = 4
 
-func (u *unanswered) full() bool { return u.flood.full(int(u.bytes.Load())) }
-
 // crowded says whether a long request should wait for its turn.
 func (u *unanswered) crowded() bool { return u.line.Waits() || u.full() }
 
-// count adds the bytes of a request that is sent, or subtracts those of one that has ended.
+// count adds a request's bytes when it is sent. When it ends, bytes is negative, and the line may go on.
 func (u *unanswered) count(bytes int) {
-	if bytes == 0 {
-		return
-	}
-	u.bytes.Add(int64(bytes))
-	if u.flood.bytes.Add(int64(bytes)); bytes < 0 {
+	if u.add(bytes); bytes < 0 {
 		u.line.Wake()
 	}
 }

@@ -5,11 +5,11 @@ import (
 	"testing/synctest"
 )
 
-// TestUnansweredKeepsOrder (L7): an answer makes room. A new request does not take it from one that has waited, or a
-// host that sends its next write at once would starve the others.
+// TestUnansweredKeepsOrder (L7): when an answer makes room, waiting requests go before new ones. Otherwise a host that
+// sends its next write at once would starve the others.
 func TestUnansweredKeepsOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		u := unanswered{flood: &flood{most: 1 << 20}}
+		u := unanswered{floodPart: floodPart{flood: &flood{most: 1 << 20}}}
 		u.line.Init()
 		u.count(1 << 20)
 		sent := make(chan struct{})

@@ -45,8 +45,8 @@ func TestFlood(t *testing.T) {
 }
 
 // TestForwardedToSlowOwner (L7): hosts bring a node that is not the owner as many writes as the disks take in eight
-// seconds. They do not take the owner's budget, no path fails, and a short write passes those that wait, even if a
-// volume that hangs has the node's bound.
+// seconds. They do not take the owner's budget, no path fails, and a short write overtakes them. This also holds when a
+// hanging volume has used up the node's bound.
 func TestForwardedToSlowOwner(t *testing.T) {
 	t.Parallel()
 	const piece, bound = 128 << 10, 8 << 20

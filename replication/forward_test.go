@@ -146,10 +146,7 @@ func TestRefusedBesideServed(t *testing.T) {
 		defer b.stopAll()
 		unknown := b.record()
 		unknown.Volume = 2
-		b.court.mu.Lock()
-		b.court.records[2] = unknown
-		b.court.tell(2)
-		b.court.mu.Unlock()
+		b.alter(2, func(r *Record) { *r = unknown }, 2) // the owner is not told
 		eventually(t, "the other node knows the volume", func() bool { return other.Volume(2) != nil })
 		began, ended := time.Now(), make(chan error, 1)
 		go func() { ended <- other.on(2, &Request{Op: OpRead, Len: blockSize, Data: make([]byte, blockSize)}) }()

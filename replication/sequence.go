@@ -53,13 +53,13 @@ func (v *Volume) admitAfter(l *link.Link) {
 	l.AfterBacklog(func() (bytes int) {
 		v.mu.Lock()
 		defer v.mu.Unlock()
-		before := v.owner.flight.long
+		before := v.owner.flight.long.bytes.Load()
 		if v.owner.awaits = nil; !v.owner.flight.flooded() {
 			v.locks.admit(v.start)
 		}
 		v.admit()
 		refused = v.dropRefused(nil)
-		return v.owner.flight.long - before
+		return int(v.owner.flight.long.bytes.Load() - before)
 	})
 	v.node.finish(refused)
 	v.node.Kick()
