@@ -363,12 +363,13 @@ func TestMetadataComesBack(t *testing.T) {
 	if err := errors.Join(s.checkpoint(), s.checkpoint()); err != nil {
 		t.Fatal(err)
 	}
-	s.rooms().cleaner.turn.Unlock()
 	astray := func() bool {
 		victim, log, later := s.rooms().tiers.strays(1<<62, 0)
 		return victim != format.NoSegment || log || later
 	}
-	if !astray() {
+	wasFull := astray()
+	s.rooms().cleaner.turn.Unlock()
+	if !wasFull {
 		t.Fatal("the flash was never full")
 	}
 	until(t, "log and metadata on flash", func() bool { return s.checkpoint() == nil && !astray() })
