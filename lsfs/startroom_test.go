@@ -20,14 +20,21 @@ func loseBehindFullFlash(t *testing.T, free int32, unmapped uint32) (without, wh
 	s := r.start()
 	mustCreate(t, s, 1, 1<<20)
 	p, at := &crampedPool{client: newClient(t, s)}, 0
-	for ; at < 300; at += 10 {
+	write := func() {
 		p.writeTen(at)
+		at += 10
+		synctest.Wait() // a checkpoint that lags behind the writes would leave another pool
+	}
+	for at < 300 {
+		write()
 	}
 	sealOnCapacity(s)
-	for s.rooms().cleaner.stopNow(); s.segs.FreeOf(disks.Flash) > free; at += 10 {
-		p.writeTen(at)
+	s.rooms().cleaner.stopNow()
+	for synctest.Wait(); s.segs.FreeOf(disks.Flash) > free; {
+		write()
 	}
 	p.must(&Op{Kind: OpUnmap, Volume: 1, ID: vol.OpID{Epoch: 1, Seq: p.seq + 1}, Start: 400, Count: unmapped})
+	synctest.Wait()
 	whole = r.crash(devicetest.CrashOptions{})
 	without = &rig{tb: t, disks: map[string]*devicetest.Disk{"flash": whole.disks["flash"]}, names: r.names[:1]}
 	without.configure()
