@@ -414,7 +414,7 @@ func (k *checker) directory(ctx context.Context) error {
 			}
 		}
 		if e.Addr != 0 {
-			k.pages[e.Addr.Segment()] += format.PageSize
+			k.countPages(e.Addr, format.PageSize)
 			if err := k.core.readPage(buf, e); err != nil {
 				k.r.damage("page %d: %v", id, err)
 			} else if !k.core.agrees(id, buf) {
@@ -429,15 +429,28 @@ func (k *checker) directory(ctx context.Context) error {
 		k.r.counter("the store counts %d shared pages, holds %d", n, shared)
 	}
 	for _, x := range k.st.directory {
-		k.pages[x.Addr.Segment()] += format.PageSize
+		k.countPages(x.Addr, format.PageSize)
 		if err := k.core.readPage(buf, format.DirEntry{Addr: x.Addr, Sum: x.Sum}); err != nil {
 			k.r.damage("directory page %d: %v", x.Number, err)
 		}
 	}
 	for _, x := range k.st.root {
-		k.pages[x.Addr.Segment()] += roundUp(x.Len)
+		k.countPages(x.Addr, roundUp(x.Len))
 	}
 	return nil
+}
+
+// countPages counts n bytes of live pages at an address.
+func (k *checker) countPages(at format.Addr, n uint32) {
+	if k.pages[at.Segment()] += n; k.buried(at, format.PageSize) {
+		k.r.add("the page at %x is alive, but counts as dead", uint64(at))
+	}
+}
+
+// buried says whether the n bytes at an address have a grave.
+func (k *checker) buried(at format.Addr, n uint16) (yes bool) {
+	k.st.segs.Inspect(func() { yes = k.st.segs.Graves(at.Segment()).Of(at, n) })
+	return yes
 }
 
 func (k *checker) segments() {

@@ -292,11 +292,11 @@ func (c *checkpointer) writeCheckpoint() error {
 
 	s.mu.Lock()
 	for _, x := range c.rootAt {
-		s.segs.AddPages(x.Addr.Segment(), -int32(roundUp(x.Len)))
+		s.segs.ReleasePages(x.Addr, roundUp(x.Len))
 	}
 	c.rootAt = extents
-	for _, seg := range c.pages.Released() {
-		s.segs.AddPages(seg, -format.PageSize)
+	for _, at := range c.pages.Released() {
+		s.segs.ReleasePages(at, format.PageSize)
 	}
 	s.mu.Unlock()
 	c.room.gave(s.segs.EndQuarantine(c.number, s.doubts.low.Load))

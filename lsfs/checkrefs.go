@@ -92,11 +92,9 @@ func (k *checker) identity(slot uint64, entry []byte, named uint32) {
 		return
 	}
 	k.live[e.Addr.Segment()] += e.Share()
-	k.st.segs.Inspect(func() {
-		if k.st.segs.Graves(e.Addr.Segment()).Of(e.Addr, e.Len) {
-			k.r.add("identity %d is alive, but its bytes at %x count as dead", slot, uint64(e.Addr))
-		}
-	})
+	if k.buried(e.Addr, e.Len) {
+		k.r.add("identity %d is alive, but its bytes at %x count as dead", slot, uint64(e.Addr))
+	}
 	if k.prover == nil {
 		return
 	}

@@ -12,7 +12,7 @@ import (
 // mover empties segments: it stores live blocks elsewhere and makes live pages dirty, so that the next checkpoint moves
 // them. Checkpoints then carry the segment through quarantine.
 //
-//	read      the segment, in parts, without runs of dead blocks (segmentcopy.go)
+//	read      the segment, in parts, without runs of dead blocks and pages (segmentcopy.go)
 //	records   say which blocks and pages were written there; identities and directory say which of them live there
 //	          (moverecords.go)
 //	gather    compresses cold blocks anew, in groups (recompress.go)

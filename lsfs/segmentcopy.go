@@ -7,8 +7,8 @@ import (
 )
 
 // segmentCopy is the content of the segment that a mover empties. On flash it omits long runs of graves. Headers,
-// records and pages are always read, because no block stands on their pages' first bytes. A live block that is short
-// enough to stand between two graves is read when it is asked for.
+// records and live pages have none, so they are always read. A live block that is short enough to stand between two
+// graves is read when it is asked for.
 //
 // Unreadable pages are zeros in the copy, so their blocks stay, and the others can move.
 type segmentCopy struct {

@@ -201,3 +201,53 @@ func TestGravesSpareIdentities(t *testing.T) {
 	}
 	mustClose(t, s)
 }
+
+// leafy is the number of leaves in the pool of newLeafy: their pages fill more than a segment.
+const leafy = 3 * thinnedSegment / format.PageSize / 2
+
+// newLeafy starts a pool whose volume 1 has the first block of each leaf. It returns a sealed segment with leaves.
+func newLeafy(t *testing.T) (s *Store, disk *devicetest.Disk, segment uint32) {
+	r := newRig(t, 1, 256<<20)
+	r.format(thinnedSegment)
+	r.cfg.ScrubInterval, r.cfg.MetadataBytes = -1, 32<<20
+	s = r.start()
+	t.Cleanup(func() { mustClose(t, s) })
+	mustCreate(t, s, 1, leafy*format.WordsPerPage)
+	c := newClient(t, s)
+	for i := range uint64(leafy) {
+		c.must(c.write(1, vol.Seq(i+1), vol.BlockNo(i*format.WordsPerPage), pattern(i+1)))
+	}
+	if err := s.checkpoint(); err != nil {
+		t.Fatal(err)
+	}
+	_, middle := core{s}.placeOf(leafy / 2)
+	return s, r.disks["disk0"], middle.Addr.Segment()
+}
+
+// TestDeadPagesAreNotRead: the cleaner skips pages of metadata that a checkpoint has replaced, and moves the others.
+func TestDeadPagesAreNotRead(t *testing.T) {
+	t.Parallel()
+	s, disk, segment := newLeafy(t)
+	const apart = 64 // leaves
+	for leaf := 0; leaf < leafy; leaf += apart {
+		unmapNext(t, s, leaf*format.WordsPerPage, (apart-1)*format.WordsPerPage)
+	}
+	if err := s.checkpoint(); err != nil {
+		t.Fatal(err)
+	}
+	mustCheck(t, s)
+	forgetPages(s)
+	alone := s.pg.Reads()
+	if n := readToEmpty(s, disk, segment); n == 0 || thinnedSegment/4 < n || alone != s.pg.Reads() {
+		t.Errorf("%d bytes were read, and %d pages one by one", n, s.pg.Reads()-alone)
+	}
+	if err := s.checkpoint(); err != nil {
+		t.Fatal(err)
+	}
+	s.segs.Inspect(func() {
+		if left := s.segs.At(segment).Pages(); left > 0 {
+			t.Errorf("%d bytes have stayed", left)
+		}
+	})
+	mustCheck(t, s)
+}

@@ -5,8 +5,9 @@ import (
 	"github.com/twinsan/twinsan/lsfs/format"
 )
 
-// Graves has a bit for each page of a segment. It is set if the page's first byte belongs to a block that has died.
-// The cleaner needs neither the identity nor the bytes of such a block. A bit that is not set says nothing.
+// Graves has a bit for each page of a segment. It is set if the page's first byte belongs to a block or a page of
+// metadata that has died. The cleaner needs neither the identity nor the bytes of such a block. A bit that is not set
+// says nothing.
 type Graves []byte
 
 // At says whether a page has a grave.

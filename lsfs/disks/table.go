@@ -385,6 +385,14 @@ func (t *Segments) AddPages(seg uint32, n int32) {
 	t.live.Add(int64(n))
 }
 
+// ReleasePages counts n bytes of pages at an address as dead, and gives each page a grave.
+func (t *Segments) ReleasePages(a format.Addr, n uint32) {
+	for off := uint32(0); off < n; off += format.PageSize {
+		t.Bury(a+format.Addr(off), format.PageSize)
+	}
+	t.AddPages(a.Segment(), -int32(n))
+}
+
 // Correct adds the difference between two counts of live bytes, because operations may have changed the counter since
 // they were taken. It does nothing, and returns false, if the result were negative.
 func (t *Segments) Correct(seg, have, want uint32) bool {

@@ -27,15 +27,15 @@ type Cut struct {
 	moved    []parentsOf
 	elders   []elderOf
 	drops    []uint32
-	table    table        // the entries of the pager's table at End; the pager may add more
-	patches  stretch      // of the ring
-	added    stretch      // the end of patches that no checkpoint has written
-	end      uint32       // the id after the last one at the cut
-	next     int          // position in list, or in the pages of the directory
-	taken    []uint32     // pages taken and not placed yet
-	last     format.Addr  // of the page of the directory that was written last
-	released []uint32     // segments that lose a page when the checkpoint is durable
-	spared   atomic.Int64 // see Spared
+	table    table         // the entries of the pager's table at End; the pager may add more
+	patches  stretch       // of the ring
+	added    stretch       // the end of patches that no checkpoint has written
+	end      uint32        // the id after the last one at the cut
+	next     int           // position in list, or in the pages of the directory
+	taken    []uint32      // pages taken and not placed yet
+	last     format.Addr   // of the page of the directory that was written last
+	released []format.Addr // see Released
+	spared   atomic.Int64  // see Spared
 }
 
 // tally has the numbers of a page at the cut that the directory records.
@@ -58,8 +58,8 @@ func (c *Cut) Left() int64 { return c.pg.nLeft.Load() }
 // of them dirty. Spared needs no lock.
 func (c *Cut) Spared() int64 { return c.spared.Load() }
 
-// Released lists the segments that lose a page when the checkpoint is durable, once for each page.
-func (c *Cut) Released() []uint32 { return c.released }
+// Released lists the addresses of the stored pages that are dead when the checkpoint is durable.
+func (c *Cut) Released() []format.Addr { return c.released }
 
 // Begin makes the current state the one that the checkpoint writes.
 func (c *Cut) Begin() {
@@ -170,7 +170,7 @@ func (c *Cut) PlacePages(base format.Addr, sums []uint32) (identities int64) {
 func (c *Cut) setEntry(id uint32, e format.DirEntry) {
 	d := c.pg.entry(id)
 	if d.Addr != 0 {
-		c.released = append(c.released, d.Addr.Segment())
+		c.released = append(c.released, d.Addr)
 	}
 	*d = e
 	c.pg.Amendments.note(id)

@@ -15,12 +15,12 @@ type directoryPage struct {
 	rewrite bool // the running or next checkpoint writes it
 }
 
-// release appends the segment in which the page stands, if it was written.
-func (d *directoryPage) release(segments []uint32) []uint32 {
+// release appends the address of the page, if it was written.
+func (d *directoryPage) release(released []format.Addr) []format.Addr {
 	if d.at.Addr == 0 {
-		return segments
+		return released
 	}
-	return append(segments, d.at.Addr.Segment())
+	return append(released, d.at.Addr)
 }
 
 // directoryPage returns page j of the directory, or nil.

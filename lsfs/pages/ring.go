@@ -55,8 +55,8 @@ func (r *ring) add(h format.PatchHead, from, to *format.Line) (at uint64) {
 	return at
 }
 
-// shorten frees the pages before a place, and appends the segments in which they stand to released.
-func (r *ring) shorten(to uint64, released []uint32) []uint32 {
+// shorten frees the pages before a place, and appends their addresses to released.
+func (r *ring) shorten(to uint64, released []format.Addr) []format.Addr {
 	for ; r.first < to; r.first, r.pages = r.first+format.PageSize, r.pages[1:] {
 		r.frames.release(r.pages[0].frame)
 		released = r.pages[0].double.release(r.pages[0].release(released))
