@@ -27,12 +27,20 @@ const (
 
 // bytes returns n bytes at an offset of a segment, valid until the next call.
 func (r *logReader) bytes(segment, off, n uint32) ([]byte, error) {
+	return r.load(segment, off, n, r.ahead)
+}
+
+// pageInOrder is bytes for one page, where the caller is going to need the pages behind it too.
+func (r *logReader) pageInOrder(segment, off uint32) ([]byte, error) {
+	return r.load(segment, off, format.PageSize, readAhead)
+}
+
+func (r *logReader) load(segment, off, n, ahead uint32) ([]byte, error) {
 	if whole := r.early.content(segment); whole != nil {
 		return whole[off : off+n], nil
 	}
 	if r.n == 0 || r.segment != segment || off < r.off || r.off+r.n < off+n {
 		from := off &^ (format.PageSize - 1)
-		ahead := r.ahead
 		if ahead == 0 {
 			ahead = readAhead
 			if r.n != 0 && r.segment == segment && r.off <= off && off < r.off+r.n+readAhead {

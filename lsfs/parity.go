@@ -71,19 +71,6 @@ func (r *parity) read(off uint32) ([]byte, error) {
 	return r.page, d.ReadAt(r.page, at)
 }
 
-// prove says whether the pages of a commit match their parity: the XOR of all of them is zero then.
-func (r *parity) prove(off uint32, pages int) (bool, error) {
-	var sum [format.PageSize]byte
-	for i := range pages {
-		p, err := r.read(off + uint32(i)*format.PageSize)
-		if err != nil {
-			return false, err
-		}
-		xorPage(sum[:], p)
-	}
-	return sum == [format.PageSize]byte{}, nil
-}
-
 // rebuildPage rebuilds the damaged page at an offset into buf. It returns false if it cannot, or if the result has
 // another checksum than sum. It reads backwards to the header of the page's commit, and so meets one bad sector at
 // most: a device may take seconds to refuse each, and operations may be waiting.
@@ -111,28 +98,6 @@ func (r *parity) rebuildPage(buf []byte, offset, sum uint32) bool {
 		xorPage(buf, p)
 	}
 	return format.Checksum(buf[:format.PageSize]) == sum
-}
-
-// rebuildHeader rebuilds the first page of a checkpoint's commit, whose header does not parse. The damaged header had
-// the number of the commit's pages, so all possible numbers are tried.
-func (r *parity) rebuildHeader(buf []byte, off uint32, c *format.Commit) bool {
-	clear(buf[:format.PageSize])
-	for n := 1; n <= pagesPerCommit+1; n++ {
-		at := off + uint32(n)*format.PageSize
-		if r.segs.Bytes < at+format.PageSize {
-			return false
-		}
-		p, err := r.read(at)
-		if err != nil {
-			return false
-		}
-		xorPage(buf, p)
-		if n > 1 && format.ParseCommit(buf, c, r.pool, r.segment, off, r.segs.Bytes) == nil &&
-			c.Total == uint32(n+1)*format.PageSize {
-			return true
-		}
-	}
-	return false
 }
 
 // rebuildRoot rebuilds one damaged page in a part of the root. part is that part as it was read, rounded up to whole

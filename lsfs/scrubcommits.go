@@ -25,7 +25,6 @@ type commitScrub struct {
 // commitStore is what a scrub of commits needs of the store.
 type commitStore interface {
 	reader(ahead uint32) *logReader
-	parityOf(segment uint32) *parity
 	holdSealed(n uint32) (held, bad bool)
 	liveBytes(n uint32) uint32
 	logEnds(n uint32) bool
@@ -149,9 +148,7 @@ func (k *commitScrub) standsStill(r *logReader, x *remnant) bool {
 // later commit says that the missing one was durable, and nothing from there on is in use. Such commits are added to
 // vague, and so are the incomplete commits of streams beside the log.
 func (k *commitScrub) prove(r *logReader, n uint32, vague *[]remnant) (read, damaged int, err error) {
-	p := &proof{commitScrub: k, r: r, segment: n, vague: vague, parity: k.core.parityOf(n), gap: format.NoSegment,
-		next: format.NoSegment}
-	defer p.parity.close()
+	p := &proof{commitScrub: k, r: r, segment: n, vague: vague, gap: format.NoSegment, next: format.NoSegment}
 	if err = p.walk(); err == nil {
 		err = p.end()
 	}

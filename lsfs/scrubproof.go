@@ -11,7 +11,6 @@ type proof struct {
 	*commitScrub
 	r       *logReader
 	segment uint32
-	parity  *parity
 	vague   *[]remnant
 
 	read, damaged int
@@ -34,7 +33,7 @@ type unproven struct {
 func (p *proof) walk() error {
 	var c format.Commit
 	for at := uint32(0); p.segs.Bytes-at >= format.PageSize; {
-		ok, err := p.r.header(p.segment, at, &c)
+		ok, err := p.header(at, &c)
 		p.read += format.PageSize
 		if err != nil {
 			return err
@@ -59,6 +58,16 @@ func (p *proof) walk() error {
 		at += c.Total
 	}
 	return nil
+}
+
+// header reads the header at an offset, if there is one. Behind a missing header, each page may be the next one.
+func (p *proof) header(at uint32, c *format.Commit) (ok bool, err error) {
+	if p.gap != format.NoSegment {
+		if _, err := p.r.pageInOrder(p.segment, at); err != nil {
+			return false, err
+		}
+	}
+	return p.r.header(p.segment, at, c)
 }
 
 // closeGap notes a missing header before commit c, if there is one.
@@ -97,12 +106,25 @@ func (p *proof) commit(at uint32, c *format.Commit) error {
 		return nil
 	}
 	p.read += pages * format.PageSize
-	good, err := p.parity.prove(at, pages)
+	good, err := p.matchParity(at, pages)
 	if err == nil && !good {
 		p.leave(at, at+c.Total, p.corrupt("parity", at,
 			fmt.Errorf("the pages of commit %d do not come to its parity: %w", c.Seq, format.ErrInvalid)))
 	}
 	return err
+}
+
+// matchParity says whether the pages of a commit match their parity: the XOR of all of them is zero then.
+func (p *proof) matchParity(at uint32, pages int) (bool, error) {
+	var sum [format.PageSize]byte
+	for i := range uint32(pages) {
+		page, err := p.r.pageInOrder(p.segment, at+i*format.PageSize)
+		if err != nil {
+			return false, err
+		}
+		xorPage(sum[:], page)
+	}
+	return sum == [format.PageSize]byte{}, nil
 }
 
 // end judges what the last commit of the segment has left open.
@@ -123,12 +145,29 @@ func (p *proof) end() error {
 	// The gap is unused space behind the last commit, or a last commit without its header. Parity shows such a commit
 	// if a checkpoint wrote it. For all others the cleaner reports it if live data stays behind.
 	var c format.Commit
-	head := make([]byte, format.PageSize)
-	if p.parity.rebuildHeader(head, p.gap, &c) && (p.generation == 0 || c.Generation == p.generation) {
+	if p.rebuildHeader(p.gap, &c) && (p.generation == 0 || c.Generation == p.generation) {
 		p.leave(p.gap, p.gap+c.Total, p.corrupt("commit", p.gap,
 			fmt.Errorf("no header, but the pages behind are those of commit %d: %w", c.Seq, format.ErrInvalid)))
 	}
 	return nil
+}
+
+// rebuildHeader rebuilds the header of a checkpoint's commit from parity, if such a commit is at an offset. The damaged
+// header had the number of the commit's pages, so all possible numbers are tried.
+func (p *proof) rebuildHeader(off uint32, c *format.Commit) bool {
+	head := make([]byte, format.PageSize)
+	for n := uint32(1); n <= pagesPerCommit+1 && off+n*format.PageSize < p.segs.Bytes; n++ {
+		page, err := p.r.pageInOrder(p.segment, off+n*format.PageSize)
+		if err != nil {
+			return false
+		}
+		xorPage(head, page)
+		if n > 1 && format.ParseCommit(head, c, p.r.disk.pool, p.segment, off, p.segs.Bytes) == nil &&
+			c.Total == (n+1)*format.PageSize {
+			return true
+		}
+	}
+	return false
 }
 
 // report counts a damaged commit.

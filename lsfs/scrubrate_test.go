@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
 	"github.com/twinsan/twinsan/lsfs/disks"
+	"github.com/twinsan/twinsan/lsfs/format"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -103,4 +105,33 @@ func sealOnCapacity(s *Store) {
 		k.empty(n, toDemote)
 	}
 	k.leaveDevice(s.segs.Disks()[1])
+}
+
+// TestCommitsInFewReads: the scrub of commits does not read page by page, neither the pages of a checkpoint nor the
+// unused rest of a segment. Beside hosts each read may wait for a flush.
+func TestCommitsInFewReads(t *testing.T) {
+	t.Parallel()
+	s, disk, pages := newLeafy(t)
+	c := newClient(t, s)
+	for seq := range vol.Seq(2) { // the second write has a segment to itself
+		c.must(c.write(1, leafy+1+seq, 0, noise(uint64(seq))))
+		if err := (core{s}).turnTheLog(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for name, segment := range map[string]uint32{"pages": pages, "nearly unused": addrOf(t, s, 0).Segment()} {
+		var reads atomic.Int64
+		disk.Observe(func(op devicetest.Op) {
+			if op.Kind == devicetest.Read {
+				reads.Add(1)
+			}
+		})
+		r, vague := core{s}.reader(format.PageSize), []remnant(nil)
+		read, damaged, err := s.rooms().phases.commits.prove(r, segment, &vague)
+		device.FreeAligned(r.buf)
+		if err != nil || damaged > 0 || len(vague) > 0 || read < thinnedSegment*9/10 || reads.Load() > 32 {
+			t.Errorf("%s: %d bytes in %d reads; %d damaged, %d vague, %v", name, read, reads.Load(), damaged,
+				len(vague), err)
+		}
+	}
 }
