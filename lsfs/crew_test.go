@@ -77,6 +77,19 @@ func withBlocks(s *Store, class disks.Class) (list []uint32) {
 	return list
 }
 
+// holdMovers keeps the cleaner and its helpers from moving anything, until release is called.
+func holdMovers(s *Store) (release func()) {
+	movers := s.rooms().cleaner.crew.movers()
+	for _, m := range movers {
+		m.turn.Lock()
+	}
+	return func() {
+		for _, m := range movers {
+			m.turn.Unlock()
+		}
+	}
+}
+
 // leaveFree takes the free segments of a class, except some.
 func leaveFree(s *Store, class disks.Class, left int32) {
 	s.segs.Change(func() {

@@ -358,7 +358,7 @@ func TestMetadataComesBack(t *testing.T) {
 	const blocks = 6000
 	mustCreate(t, s, 1, blocks)
 	c, seq := newClient(t, s), vol.Seq(0)
-	s.rooms().cleaner.turn.Lock() // nothing moves
+	release := holdMovers(s)
 	pour(c, &seq, blocks)
 	if err := errors.Join(s.checkpoint(), s.checkpoint()); err != nil {
 		t.Fatal(err)
@@ -368,7 +368,7 @@ func TestMetadataComesBack(t *testing.T) {
 		return victim != format.NoSegment || log || later
 	}
 	wasFull := astray()
-	s.rooms().cleaner.turn.Unlock()
+	release()
 	if !wasFull {
 		t.Fatal("the flash was never full")
 	}
@@ -389,8 +389,7 @@ func TestStraySearch(t *testing.T) {
 	defer mustClose(t, s)
 	poured(t, s, 1000)
 	sealOnCapacity(s)
-	s.rooms().cleaner.turn.Lock() // nothing moves
-	defer s.rooms().cleaner.turn.Unlock()
+	defer holdMovers(s)()
 	list := withBlocks(s, disks.Capacity)
 	if len(list) < 4 || s.segs.DiskOf(list[0]) == s.segs.DiskOf(list[len(list)-1]) {
 		t.Fatalf("segments %v are not on two disks", list)
