@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"net"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/twinsan/twinsan/replication/link"
 	"github.com/twinsan/twinsan/replication/reign"
+	"github.com/twinsan/twinsan/tests/lab"
 )
 
 // A forwarded request whose answer never comes must not be called BUSY when it may
@@ -135,27 +137,48 @@ func TestForwardedToBusyOwner(t *testing.T) {
 	}
 }
 
-// TestRefusedBesideServed (Z5): the owner serves one volume, and refuses the reads of another one at once. Their path
-// fails after Drop.
+// TestRefusedBesideServed (Z5): the owner serves one volume, and refuses the requests of another one again and again.
+// Their path fails after Drop. A slow link looks like a queue at the owner, so there a read may take up to Hold.
 func TestRefusedBesideServed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		b := newBench(t)
-		b.inVirtualTime()
-		_, start, _ := b.onDisks(2)
-		_, other := b.pairBy(start, 1<<20)
-		defer b.stopAll()
-		unknown := b.record()
-		unknown.Volume = 2
-		b.alter(2, func(r *Record) { *r = unknown }, 2) // the owner is not told
-		eventually(t, "the other node knows the volume", func() bool { return other.Volume(2) != nil })
-		began, ended := time.Now(), make(chan error, 1)
-		go func() { ended <- other.on(2, &Request{Op: OpRead, Len: blockSize, Data: make([]byte, blockSize)}) }()
-		for len(ended) == 0 && time.Since(began) < other.timing.Drop+time.Second {
-			other.read(t, 0, blockSize)
-			time.Sleep(10 * time.Millisecond)
-		}
-		if len(ended) == 0 || <-ended != ErrUnavailable {
-			t.Errorf("the path has not failed after %s", time.Since(began))
-		}
-	})
+	t.Parallel()
+	timing := reign.DefaultTiming
+	slow := timing.Beacon / 2 * 19 / 20 // nearly the time between two attempts
+	for name, c := range map[string]struct {
+		op               RequestOp
+		roundTrip, fails time.Duration
+	}{
+		"a read":             {OpRead, 0, timing.Drop},
+		"a read, slow link":  {OpRead, slow, timing.Hold},
+		"a write, slow link": {OpWrite, slow, timing.Drop},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b, line := newBench(t), new(lab.Line)
+				b.inVirtualTime()
+				b.wire = func(_, _ NodeID, conn net.Conn) net.Conn { return line.Put(conn) }
+				_, start, _ := b.onDisks(2)
+				_, other := b.pairBy(start, 1<<20)
+				defer b.stopAll()
+				unknown := b.record()
+				unknown.Volume = 2
+				b.court.mu.Lock()
+				b.court.records[2] = unknown
+				b.court.tell(2)
+				b.court.mu.Unlock()
+				eventually(t, "the other node knows the volume", func() bool { return other.Volume(2) != nil })
+				line.Set(0, c.roundTrip/2)
+				began, ended := time.Now(), make(chan error, 1)
+				go func() { ended <- other.on(2, &Request{Op: c.op, Len: blockSize, Data: pattern(1, blockSize)}) }()
+				var hosts sync.WaitGroup
+				defer hosts.Wait()
+				for len(ended) == 0 && time.Since(began) < c.fails+time.Second {
+					hosts.Go(func() { other.read(t, 0, blockSize) })
+					time.Sleep(10 * time.Millisecond)
+				}
+				if took := time.Since(began); len(ended) == 0 || <-ended != ErrUnavailable || took < c.fails {
+					t.Errorf("the path must fail after %s; the test ended after %s", c.fails, took)
+				}
+			})
+		})
+	}
 }

@@ -36,14 +36,15 @@ func (n *Node) queued(x *forwarded) time.Duration {
 		return 0
 	}
 	since := time.Duration(Instant(p.served.Load()) - x.until.After(-n.timing.Drop))
-	return max(0, min(since, n.timing.Hold-n.timing.Drop))
+	return max(0, min(since, n.timing.Hold-n.timing.Drop-x.r.queued))
 }
 
 // holdAgain holds a request that has left the table without effect. Only a read keeps the time that it was queued: an
 // owner may refuse a write for its age again and again.
 func (n *Node) holdAgain(x *forwarded, moved bool) {
 	if x.r.Op == OpRead {
-		x.r.expires = x.r.expires.After(n.queued(x))
+		queued := n.queued(x)
+		x.r.expires, x.r.queued = x.r.expires.After(queued), x.r.queued+queued
 	}
 	now := n.now()
 	x.v.mu.Lock()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync/atomic"
+	"time"
 
 	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/replication/link"
@@ -129,7 +130,8 @@ type Request struct {
 
 	// elsewhere takes the request if this node turns out not to be the owner, before anything took effect.
 	elsewhere func(*Request)
-	expires   Instant // from then on it waits for no owner (Z5); 0: it was neither held nor forwarded yet
+	expires   Instant       // from then on it waits for no owner (Z5); 0: it was neither held nor forwarded yet
+	queued    time.Duration // at owners, in earlier attempts; expires includes it (Z3)
 
 	kept *[]byte // the buffer of Data, if that is a copy of borrowed data
 

@@ -13,7 +13,7 @@ func (v *Volume) SubmitSince(r *Request, dropped uint64) {
 	if !r.valid(v.size.Load()) {
 		panic("REQUEST: checked by the device server") // a bug of ours: the request could write beyond the volume
 	}
-	r.drops, r.served, r.refusal, r.begun, r.expires = dropped, false, nil, false, 0
+	r.drops, r.served, r.refusal, r.begun, r.expires, r.queued = dropped, false, nil, false, 0, 0
 	r.elsewhere = v.door.redirect
 	v.route(r)
 }
