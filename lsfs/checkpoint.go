@@ -2,6 +2,7 @@ package lsfs
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -289,18 +290,28 @@ func (c *checkpointer) writeCheckpoint() error {
 	}); err != nil {
 		return err
 	}
-
-	s.mu.Lock()
-	for _, x := range c.rootAt {
-		s.segs.ReleasePages(x.Addr, roundUp(x.Len))
-	}
-	c.rootAt = extents
-	for _, at := range c.pages.Released() {
-		s.segs.ReleasePages(at, format.PageSize)
-	}
-	s.mu.Unlock()
+	c.releaseReplaced(extents)
 	c.room.gave(s.segs.EndQuarantine(c.number, s.doubts.low.Load))
 	return nil
+}
+
+// releaseReplaced releases the root and the pages that a durable checkpoint with this root has replaced. These may be
+// millions, so operations get the lock in between.
+func (c *checkpointer) releaseReplaced(root []format.Extent) {
+	segs := c.s.segs
+	segs.Change(func() {
+		for _, x := range c.rootAt {
+			segs.ReleasePages(x.Addr, roundUp(x.Len))
+		}
+		c.rootAt = root
+	})
+	for part := range slices.Chunk(c.pages.Released(), idsHeld) {
+		segs.Change(func() {
+			for _, at := range part {
+				segs.ReleasePages(at, format.PageSize)
+			}
+		})
+	}
 }
 
 // stagePages is the largest number of pages in one commit.
