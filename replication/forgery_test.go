@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -231,7 +232,10 @@ func TestForgeryWhileRolledBack(t *testing.T) {
 						}
 					})
 					time.Sleep(100 * time.Millisecond) // both copies have the rollback then
-					for _, n := range b.nodes {        // the volume is the only base that is left
+					b.mu.Lock()
+					nodes := maps.Clone(b.nodes)
+					b.mu.Unlock()
+					for _, n := range nodes { // the volume is the only base that is left
 						if err := n.pool.DeleteSnapshot(t.Context(), 10); err != nil {
 							t.Error(err)
 						}
