@@ -454,6 +454,10 @@ func (c core) levels() levels {
 // movesLeast is the number of blocks for which the cleaner wants room before it begins a segment.
 const movesLeast = 64
 
+// rescuePart: a segment whose live pages fill at most one part in so many is cleaned even when fewer than cleanSegments
+// are free. Nothing else can free a segment then, and further checkpoints would use up the last ones.
+const rescuePart = 4
+
 // roomToClean says whether there is room to begin emptying a segment: for its pages, and for the first of its blocks.
 // The mover leaves the other blocks where they are if the room ends before.
 func (c core) roomToClean(n uint32) bool {
@@ -462,7 +466,11 @@ func (c core) roomToClean(n uint32) bool {
 	c.mu.RUnlock()
 	if live == 0 {
 		// cleanSegments stay free as a whole: after a crash, log and checkpoint each begin a new one.
-		return pages+c.unwritten()+cleanSegments*int64(c.segs.Bytes) <= c.unused()+c.rests[streamPages].Load()
+		kept := cleanSegments * int64(c.segs.Bytes)
+		if c.segs.Free() < cleanSegments && pages <= int64(c.segs.Bytes)/rescuePart {
+			kept = 0
+		}
+		return pages+c.unwritten()+kept <= c.unused()+c.rests[streamPages].Load()
 	}
 	return c.roomForBlocks(pages)
 }

@@ -224,17 +224,22 @@ func newLeafy(t *testing.T) (s *Store, disk *devicetest.Disk, segment uint32) {
 	return s, r.disks["disk0"], middle.Addr.Segment()
 }
 
-// TestDeadPagesAreNotRead: the cleaner skips pages of metadata that a checkpoint has replaced, and moves the others.
-func TestDeadPagesAreNotRead(t *testing.T) {
-	t.Parallel()
-	s, disk, segment := newLeafy(t)
-	const apart = 64 // leaves
+// thinLeaves unmaps all but one in 64 of the leaves of newLeafy, and takes a checkpoint.
+func thinLeaves(t *testing.T, s *Store) {
+	const apart = 64
 	for leaf := 0; leaf < leafy; leaf += apart {
 		unmapNext(t, s, leaf*format.WordsPerPage, (apart-1)*format.WordsPerPage)
 	}
 	if err := s.checkpoint(); err != nil {
 		t.Fatal(err)
 	}
+}
+
+// TestDeadPagesAreNotRead: the cleaner skips pages of metadata that a checkpoint has replaced, and moves the others.
+func TestDeadPagesAreNotRead(t *testing.T) {
+	t.Parallel()
+	s, disk, segment := newLeafy(t)
+	thinLeaves(t, s)
 	mustCheck(t, s)
 	forgetPages(s)
 	alone := s.pg.Reads()

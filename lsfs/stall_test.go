@@ -1,6 +1,7 @@
 package lsfs
 
 import (
+	"errors"
 	"math"
 	"math/rand/v2"
 	"sync"
@@ -219,5 +220,28 @@ func TestSlowReadSparesCheckpoints(t *testing.T) {
 		if n := e.Checkpoints() - before; n > 50 {
 			t.Errorf("%d checkpoints in 10 s", n)
 		}
+	})
+}
+
+// TestLastSegmentsComeBack: with fewer than cleanSegments free, the cleaner still empties a segment that has only a few
+// pages. Else the checkpoints of a full pool would take the last ones, and stop the store.
+func TestLastSegmentsComeBack(t *testing.T) {
+	oneClient(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s, _, segment := newLeafy(t)
+		release := holdMovers(s)
+		thinLeaves(t, s)
+		if err := errors.Join(s.checkpoint(), s.checkpoint()); err != nil {
+			t.Error(err)
+		}
+		leaveFree(s, disks.Flash, cleanSegments-1)
+		release()
+		time.Sleep(time.Minute)
+		s.segs.Inspect(func() {
+			if left := s.segs.At(segment).Pages(); left > 0 || s.segs.Free() < cleanSegments || s.Failure() != nil {
+				t.Errorf("%d bytes have stayed, %d segments are free; %v", left, s.segs.Free(), s.Failure())
+			}
+		})
 	})
 }
