@@ -14,6 +14,26 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
+// TestClaimAsReadEnds: a reader that comes just when another read of its block ends does not read without a claim.
+func TestClaimAsReadEnds(t *testing.T) {
+	f := newFlights()
+	var readers sync.WaitGroup
+	for range 2 {
+		readers.Go(func() {
+			for range 200_000 {
+				switch f.claim(1) {
+				case claimMine:
+					f.done(1)
+				case claimNone:
+					t.Error("no other block has taken the place")
+					return
+				}
+			}
+		})
+	}
+	readers.Wait()
+}
+
 // TestBootStorm: a hundred clones of one image are read at the same time. The devices
 // read the image once, and RAM holds it once.
 func TestBootStorm(t *testing.T) {

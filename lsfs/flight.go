@@ -57,13 +57,16 @@ func (f *flights) place(b BID) (*atomic.Uint64, *flightGroup) {
 
 func (f *flights) claim(b BID) claim {
 	slot, _ := f.place(b)
-	if slot.CompareAndSwap(0, uint64(b)) {
-		return claimMine
+	for !slot.CompareAndSwap(0, uint64(b)) {
+		switch slot.Load() {
+		case 0: // that read has just ended
+		case uint64(b):
+			return claimOther
+		default:
+			return claimNone
+		}
 	}
-	if slot.Load() == uint64(b) {
-		return claimOther
-	}
-	return claimNone
+	return claimMine
 }
 
 // done ends a claim: the block is in the cache, or the read has failed. The caller has already counted the end of its
