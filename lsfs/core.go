@@ -455,7 +455,7 @@ func (c core) levels() levels {
 const movesLeast = 64
 
 // rescuePart: a segment whose live pages fill at most one part in so many is cleaned even when fewer than cleanSegments
-// are free. Nothing else can free a segment then, and further checkpoints would use up the last ones.
+// are free, if the open segment of pages has room for them. Else further checkpoints would use up the last free ones.
 const rescuePart = 4
 
 // roomToClean says whether there is room to begin emptying a segment: for its pages, and for the first of its blocks.
@@ -465,12 +465,9 @@ func (c core) roomToClean(n uint32) bool {
 	live, pages := int64(c.segs.At(n).Live()), pageBytes(int64(c.segs.At(n).Pages())/format.PageSize)
 	c.mu.RUnlock()
 	if live == 0 {
+		size, beyond := int64(c.segs.Bytes), pages+c.unwritten()-c.rests[streamPages].Load()
 		// cleanSegments stay free as a whole: after a crash, log and checkpoint each begin a new one.
-		kept := cleanSegments * int64(c.segs.Bytes)
-		if c.segs.Free() < cleanSegments && pages <= int64(c.segs.Bytes)/rescuePart {
-			kept = 0
-		}
-		return pages+c.unwritten()+kept <= c.unused()+c.rests[streamPages].Load()
+		return beyond+cleanSegments*size <= c.unused() || beyond <= 0 && pages <= size/rescuePart
 	}
 	return c.roomForBlocks(pages)
 }

@@ -164,18 +164,28 @@ func TestCleanerOpensOneSegment(t *testing.T) {
 	})
 }
 
-// TestRoomForStart: the cleaner does not move pages into the segments that a start needs, however much room the open
-// ones have.
+// TestRoomForStart: the cleaner does not move pages into the segments that a start needs, however much room the log's
+// open segment has.
 func TestRoomForStart(t *testing.T) {
 	t.Parallel()
 	l := newLaggard(t, 40, longSegment)
 	if err := l.checkpoint(); err != nil {
 		t.Fatal(err)
 	}
-	for _, free := range []int32{cleanSegments, cleanSegments - 1} {
-		takeFree(l.Store, free)
-		if got := (core{l.Store}).roomToClean(l.ckpt.out.segment); got != (free == cleanSegments) {
-			t.Errorf("with %d free segments, there is room: %v", free, got)
+	for _, c := range []struct {
+		free int32
+		rest int64 // of the open segment of pages
+		room bool
+	}{
+		{cleanSegments, longSegment / 2, true},
+		{cleanSegments, 0, false},
+		{cleanSegments - 1, 0, false},
+		{cleanSegments - 1, longSegment / 2, true},
+	} {
+		takeFree(l.Store, c.free)
+		l.rests[streamPages].Store(c.rest)
+		if got := (core{l.Store}).roomToClean(l.ckpt.out.segment); got != c.room {
+			t.Errorf("%+v: there is room: %v", c, got)
 		}
 	}
 }
