@@ -81,14 +81,7 @@ func TestReplayOfFreeing(t *testing.T) {
 		r := newRig(t, 1, 64<<20)
 		r.cfg.CheckpointBytes = limit
 		s := r.start()
-		mustCreate(t, s, 1, leaves*format.WordsPerPage)
-		c := newClient(t, s)
-		for i := range uint64(leaves) {
-			c.must(c.write(1, vol.Seq(i+1), vol.BlockNo(i*format.WordsPerPage), small(i+1)))
-		}
-		if err := s.checkpoint(); err != nil {
-			t.Fatal(err)
-		}
+		c := storeLeaves(t, s, leaves, small)
 		free(c)
 		mustCreate(t, s, 2, 1) // flushes
 		until(t, "checkpoints have ended", func() bool {

@@ -202,24 +202,30 @@ func TestGravesSpareIdentities(t *testing.T) {
 	mustClose(t, s)
 }
 
+// storeLeaves creates volume 1 with so many leaves, writes the first block of each, and takes a checkpoint.
+func storeLeaves(t *testing.T, s *Store, leaves uint64, content func(uint64) []byte) *client {
+	mustCreate(t, s, 1, leaves*format.WordsPerPage)
+	c := newClient(t, s)
+	for i := range leaves {
+		c.must(c.write(1, vol.Seq(i+1), vol.BlockNo(i*format.WordsPerPage), content(i+1)))
+	}
+	if err := s.checkpoint(); err != nil {
+		t.Fatal(err)
+	}
+	return c
+}
+
 // leafy is the number of leaves in the pool of newLeafy: their pages fill more than a segment.
 const leafy = 3 * thinnedSegment / format.PageSize / 2
 
-// newLeafy starts a pool whose volume 1 has the first block of each leaf. It returns a sealed segment with leaves.
+// newLeafy starts a pool for storeLeaves. It returns a sealed segment with leaves.
 func newLeafy(t *testing.T) (s *Store, disk *devicetest.Disk, segment uint32) {
 	r := newRig(t, 1, 256<<20)
 	r.format(thinnedSegment)
 	r.cfg.ScrubInterval, r.cfg.MetadataBytes = -1, 32<<20
 	s = r.start()
 	t.Cleanup(func() { mustClose(t, s) })
-	mustCreate(t, s, 1, leafy*format.WordsPerPage)
-	c := newClient(t, s)
-	for i := range uint64(leafy) {
-		c.must(c.write(1, vol.Seq(i+1), vol.BlockNo(i*format.WordsPerPage), pattern(i+1)))
-	}
-	if err := s.checkpoint(); err != nil {
-		t.Fatal(err)
-	}
+	storeLeaves(t, s, leafy, pattern)
 	_, middle := core{s}.placeOf(leafy / 2)
 	return s, r.disks["disk0"], middle.Addr.Segment()
 }

@@ -227,7 +227,7 @@ func TestSlowReadSparesCheckpoints(t *testing.T) {
 		takeFree(e.Store, e.reserve()+e.span()/2)
 		before := e.Checkpoints()
 		time.Sleep(10 * time.Second)
-		if n := e.Checkpoints() - before; n > 60 { // one in each tick, and a few before the pauses begin
+		if n := e.Checkpoints() - before; n > 60 { // one in each tick makes 50
 			t.Errorf("%d checkpoints in 10 s", n)
 		}
 	})
