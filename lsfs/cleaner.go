@@ -130,7 +130,7 @@ func (c *cleaner) may() bool {
 // cleaned ones. It says whether to go on.
 func (c *cleaner) step() bool {
 	l := c.store.levels()
-	if !l.short() || l.ops != c.stall.ops {
+	if !l.short() || c.stall.over(l.ops, c.segs.Data(), int64(c.segs.Bytes)) {
 		c.stall.begin(l.ops)
 	}
 	if l.short() {
@@ -138,10 +138,13 @@ func (c *cleaner) step() bool {
 	} else {
 		c.full(false)
 	}
-	if l.free >= l.goal() || c.stall.rests(c.segs.Data()) {
+	if l.free >= l.goal() {
 		return false
 	}
 	coming := c.segs.Returning()
+	if c.stall.rests(supply{l.free, coming}) {
+		return false
+	}
 	if coming >= max(l.span/2, 1) {
 		c.store.askCheckpoint() // clean on while it is written
 	}
@@ -175,12 +178,16 @@ func (c *cleaner) endRound() bool {
 	} else if c.vain > tightRounds && c.segs.Detained() {
 		c.rest(cleanTick) // a slow read outlasts any number of empty checkpoints
 	}
-	if l := c.store.levels(); c.stall.gained(l.spare) || !l.short() {
-		c.full(false)
+	l := c.store.levels()
+	if !l.short() {
+		c.stall.begin(l.ops)
+	}
+	if c.stall.gained(l.spare) {
+		c.full(c.stall.gaveUp())
 		return true
 	}
 	if c.stall.hopeless(c.store.reclaimable()) {
-		c.stall.rest(c.segs.Data(), c.segs.Detained())
+		c.stall.rest(supply{l.free, c.segs.Returning()}, c.segs.Data(), c.segs.Detained())
 		c.full(true)
 		return false
 	}

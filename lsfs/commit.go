@@ -19,14 +19,13 @@ func (s *Store) stage(op *Op, refuse bool) error {
 	if err != nil {
 		return err
 	}
+	if refuse && (op.changesBlocks() && s.exhausted() || !s.roomToLog()) {
+		s.stats.spaceRefused.Add(1)
+		return fmt.Errorf("volume %d: %w", op.Volume, errLastSegments)
+	}
 	// An operation that was admitted before the cleaner gave up already has its number, and other replicas have it:
 	// it may use the reserve.
-	refuse = refuse && !(op.timely && s.segs.Free() > reserveSegments/2)
-	if refuse && op.changesBlocks() && s.doubts.low.Load() && s.segs.Free() <= reserveSegments/2 {
-		// The owner's pool has room, so it did not refuse the operation: see spent.
-		s.stats.spaceRefused.Add(1)
-		return fmt.Errorf("volume %d: the pool frees nothing until a scrub has ended: %w", op.Volume, ErrNoSpace)
-	}
+	refuse = refuse && !op.timely
 	n, was := int(op.recordBytes), b.mark(s.bids.allotted)
 	if err = s.stageRecord(&to, op, b.buf[b.end:b.end+n], refuse); err == nil && to.copies > 0 {
 		b.copies += to.copies
@@ -166,9 +165,9 @@ func (s *Store) unstage(was *mark) {
 }
 
 // stageCopies checks an operation that has to copy shared pages: there must be room for the copies. In a full pool only
-// an unmap may make copies, until half of the reserve is used up.
+// an unmap may make copies.
 func (s *Store) stageCopies(op *Op, refuse bool) error {
-	if refuse && (!op.Kind.empties() || s.segs.Free() <= reserveSegments/2) {
+	if refuse && !op.Kind.empties() {
 		s.stats.spaceRefused.Add(1)
 		return fmt.Errorf("volume %d: a copy of shared metadata: %w", op.Volume, ErrNoSpace)
 	}

@@ -31,6 +31,14 @@ func (c core) checkpoints() (cuts, done uint64) { return c.ckpt.numbers() }
 // clock is the log's clock, which counts commits. Segments get their age from it.
 func (c core) clock() uint64 { return c.log.clock.Load() }
 
+// checkpoint is that of the store, but returns errNoRoom where a halted pool needs its last segments.
+func (c core) checkpoint() error {
+	if !c.roomToCheckpoint() {
+		return errNoRoom
+	}
+	return c.Store.checkpoint()
+}
+
 // askCheckpoint asks for a checkpoint, and does not wait for it.
 func (c core) askCheckpoint() { c.ckpt.askForCut() }
 
@@ -454,10 +462,6 @@ func (c core) levels() levels {
 // movesLeast is the number of blocks for which the cleaner wants room before it begins a segment.
 const movesLeast = 64
 
-// rescuePart: a segment whose live pages fill at most one part in so many is cleaned even when fewer than cleanSegments
-// are free, if the open segment of pages has room for them. Else further checkpoints would use up the last free ones.
-const rescuePart = 4
-
 // roomToClean says whether there is room to begin emptying a segment: for its pages, and for the first of its blocks.
 // The mover leaves the other blocks where they are if the room ends before.
 func (c core) roomToClean(n uint32) bool {
@@ -465,9 +469,9 @@ func (c core) roomToClean(n uint32) bool {
 	live, pages := int64(c.segs.At(n).Live()), pageBytes(int64(c.segs.At(n).Pages())/format.PageSize)
 	c.mu.RUnlock()
 	if live == 0 {
-		size, beyond := int64(c.segs.Bytes), pages+c.unwritten()-c.rests[streamPages].Load()
+		beyond := pages + c.unwritten() - c.rests[streamPages].Load() // the open segment
 		// cleanSegments stay free as a whole: after a crash, log and checkpoint each begin a new one.
-		return beyond+cleanSegments*size <= c.unused() || beyond <= 0 && pages <= size/rescuePart
+		return beyond <= 0 || beyond+cleanSegments*int64(c.segs.Bytes) <= c.unused()
 	}
 	return c.roomForBlocks(pages)
 }

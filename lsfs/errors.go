@@ -89,8 +89,8 @@ func corruptBlockOf(t *disks.Segments, bid BID, e *format.Entry, found uint32, e
 	return ce
 }
 
-// errNoRoom ends the emptying of a segment, or other moves: the remaining blocks are moved another time.
-var errNoRoom = errors.New("no room for the pages that change with the moves")
+// errNoRoom ends the emptying of a segment, or other work in the background: the rest is done another time.
+var errNoRoom = errors.New("too few free segments for work in the background")
 
 // errLost: of a lost block only the fingerprint is left.
 var errLost = errors.New("its content is lost: no node had it")

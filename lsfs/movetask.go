@@ -7,9 +7,9 @@ import (
 	"github.com/twinsan/twinsan/lsfs/format"
 )
 
-// roomToMove returns errNoRoom if moves must not take room now (see throttle.go). A single move without stored bytes is
-// always allowed: it is the last of a segment that is cleaned, or marks a block as damaged. A copy that replaces a
-// block of a lost device takes room for good, so it has the limits of a write.
+// roomToMove returns errNoRoom if moves must not take room now (see throttle.go). A single move without stored bytes
+// needs only room in the log: it is the last of a segment that is cleaned, or marks a block as damaged. A copy that
+// replaces a block of a lost device takes room for good, so it has the limits of a write.
 func (s *Store) roomToMove(moves []move) error {
 	logged := 0
 	var lost *disks.Disk
@@ -23,7 +23,7 @@ func (s *Store) roomToMove(moves []move) error {
 			lost = d
 		}
 	}
-	full := !s.fitsMoves(len(moves), logged) && (len(moves) != 1 || logged > 0)
+	full := !s.fitsMoves(len(moves), logged) && (len(moves) != 1 || logged > 0 || !s.roomToLog())
 	if lost != nil {
 		if !s.holdsMissing(int64(logged)) {
 			s.members.Stuck(lost, "the other devices have no room for the blocks that stood there: add a device")

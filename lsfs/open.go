@@ -98,7 +98,7 @@ func (s *Store) Close() error {
 	if err == nil {
 		err = s.waitWhile(func() bool { return len(s.queue.tasks) > 0 })
 	}
-	if err == nil && s.ckpt.changed.Load() {
+	if err == nil && s.ckpt.changed.Load() && s.roomToCheckpoint() {
 		err = s.checkpoint()
 	}
 	if err == nil {

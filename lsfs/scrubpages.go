@@ -2,6 +2,7 @@ package lsfs
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -123,7 +124,9 @@ func (k *pageScrub) directory(ctx context.Context) error {
 		return nil
 	}
 	k.pass.damaged(damaged, false)
-	if err := k.core.checkpoint(); err != nil {
+	if err := k.core.checkpoint(); errors.Is(err, errNoRoom) {
+		return nil // the pass must go on to the reference counts, which makes the room
+	} else if err != nil {
 		return err
 	}
 	k.pass.note(func(r *ScrubResult) { r.Repaired += damaged })

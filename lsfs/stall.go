@@ -14,16 +14,20 @@ type stall struct {
 	cleaned int   // segments in this round
 	idle    int   // rounds since the last one that emptied a segment
 
-	// Of a rest.
+	// Set when the cleaner has given up.
+	data  int64 // Segments.Data at the first time
 	pause time.Duration
 	until time.Time
-	data  int64 // Segments.Data at its beginning
+	seen  supply // at the beginning of the pause
 }
+
+// supply is the number of segments that are free, and of those that checkpoints alone will free.
+type supply struct{ free, coming int32 }
 
 const (
 	// After roundsMax rounds without gain the pool counts as full. A few rounds may even lose space, because they write
 	// the pages that moved blocks made dirty. While the cleaner finds work, or segments are on their way to be free,
-	// roundsPatient times as many are allowed.
+	// roundsPatient times as many are allowed, unless the pool counts as full already.
 	roundsMax, roundsPatient = 8, 8
 	// roundSegments ends a round. Without it the cleaner of a full pool could move data for ever while operations
 	// wait.
@@ -36,6 +40,17 @@ const (
 // begin forgets earlier rounds: operations got through, and may have used up the space that these freed. The levels
 // may still lack the pages of the last operation, so the end of the next round gives the first measure.
 func (s *stall) begin(ops int64) { *s = stall{ops: ops, best: math.MinInt64} }
+
+// over says whether the rounds so far no longer count. Until the cleaner gives up, any operation is a reason. Later it
+// takes a segment's worth of freed data, because operations that need no room go on in a full pool.
+func (s *stall) over(ops, data, segmentBytes int64) bool {
+	if s.gaveUp() {
+		return data+segmentBytes <= s.data
+	}
+	return ops != s.ops
+}
+
+func (s *stall) gaveUp() bool { return s.pause > 0 }
 
 // mayClean says whether the round goes on with another segment. After a round without gain the cleaner first waits for
 // the segments that are coming. Cleaning on would keep them in use, and each round would have too little room for the
@@ -62,17 +77,27 @@ func (s *stall) hopeless(reclaimable bool) bool {
 	if s.fails++; !reclaimable && s.idle > tightRounds {
 		s.fails += roundsPatient - 1
 	}
-	return s.fails >= roundsMax*roundsPatient
+	return s.fails >= roundsMax*roundsPatient || s.gaveUp() && s.fails >= roundsMax
 }
 
-// rest begins the pause after a hopeless round. An operation ends it early, and so does a change of the pool's data.
-// The pause stays short while a reader holds a segment that could be freed.
-func (s *stall) rest(data int64, detained bool) {
-	if detained || data != s.data {
+// rest begins the pause after a hopeless round. It stays short while a reader holds a segment that could be freed.
+func (s *stall) rest(now supply, data int64, detained bool) {
+	if !s.gaveUp() {
+		s.data = data
+	}
+	if detained {
 		s.pause = 0
 	}
 	s.pause = min(max(2*s.pause, fullRest), fullRestMax)
-	s.until, s.data = time.Now().Add(s.pause), data
+	s.until, s.seen = time.Now().Add(s.pause), now
+	s.best, s.fails = math.MinInt64, 0
 }
 
-func (s *stall) rests(data int64) bool { return data == s.data && time.Now().Before(s.until) }
+// rests says whether the pause goes on. It ends early when a segment is taken or emptied: the cleaner has to win back
+// the room that operations and checkpoints use.
+func (s *stall) rests(now supply) bool {
+	if now != s.seen {
+		s.until = time.Time{}
+	}
+	return time.Now().Before(s.until)
+}

@@ -92,6 +92,35 @@ func (l *laggard) fill(count int) (overwrite func()) {
 	return func() { l.write(rng.IntN(used-count), count) }
 }
 
+// TestStallOver: each operation ends a stall, until the cleaner gives up. Then it takes a segment's worth of freed data.
+func TestStallOver(t *testing.T) {
+	t.Parallel()
+	const segment, data = 10, 100
+	var s stall
+	if s.begin(1); s.over(1, data, segment) || !s.over(2, data, segment) {
+		t.Error("operations do not decide at first")
+	}
+	s.rest(supply{}, data, false)
+	s.rest(supply{}, data-segment/2, false)
+	if s.over(2, data-segment+1, segment) || !s.over(1, data-segment, segment) {
+		t.Error("the data freed since the first rest does not decide later")
+	}
+}
+
+// TestRestEndsEarly: a segment that is taken or emptied ends the cleaner's pause, for all rounds that follow.
+func TestRestEndsEarly(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		was := supply{free: 5}
+		for _, now := range []supply{{free: 4}, {free: 5, coming: 1}} {
+			var s stall
+			if s.rest(was, 0, false); !s.rests(was) || s.rests(now) || s.rests(was) {
+				t.Errorf("with %+v", now)
+			}
+		}
+	})
+}
+
 // TestLateCleaner: a pool with garbage is not full, wherever its streams stand when the cleaner begins.
 func TestLateCleaner(t *testing.T) {
 	oneClient(t)

@@ -33,11 +33,6 @@ func (t tenant) findStartRoom(members *disks.Membership, news news) error {
 	return nil
 }
 
-// spares says whether so many segments are free besides the room for the next checkpoints.
-func (t tenant) spares(segments int32) bool {
-	return t.unwritten()+int64(segments)*int64(t.state.segs.Bytes) <= t.unused()
-}
-
 // fitsWithoutDrained says whether the devices that stay have the room that a drain needs.
 func (t tenant) fitsWithoutDrained() (yes bool) {
 	segs := t.state.segs

@@ -133,6 +133,9 @@ func (s *Store) runTask(t *task) error {
 
 // stageTask appends the record of a task to the batch. A task that has nothing to do, or cannot be done, has none.
 func (s *Store) stageTask(t *task) error {
+	if !s.roomToLog() {
+		return fmt.Errorf("volume %d: %w", t.volume, errLastSegments)
+	}
 	b := &s.batch
 	record, err := t.record(s, b.buf[b.end:b.end])
 	if err == nil && len(record) > 0 {

@@ -209,10 +209,6 @@ func (r *room) tight() bool {
 	return r.unused() < r.unwritten()+r.pieceBytes()+tightSegments*int64(r.state.segs.Bytes)
 }
 
-// spent says whether nothing is freed until a scrub has verified the reference counts, and the last free segments are
-// needed for its checkpoints. No operation may take them: without a checkpoint the next start could not go on either.
-func (r *room) spent() bool { return r.state.doubts.low.Load() && r.tight() }
-
 // roomForPages is how many pages operations may make dirty before the next look at the room.
 func (r *room) roomForPages() int64 {
 	return (r.unused() - r.unwritten() - tightSegments*int64(r.state.segs.Bytes)) * 8 / 9 / format.PageSize
@@ -358,7 +354,3 @@ func (r *room) nextSegment(from uint32, seq uint64, to uint32) (after uint32, er
 	}
 	return after, nil
 }
-
-// refusing says whether the store refuses operations that need space, because even the cleaner finds none. Then
-// something is wrong with the pool, such as segments that cannot be read.
-func (r *room) refusing() bool { return r.shortage.full.Load() && r.short() }

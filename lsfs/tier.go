@@ -39,6 +39,7 @@ type tierStore interface {
 	checkpoints() (cuts, done uint64)
 	askCheckpoint()
 	noteChange()
+	short() bool
 	roomToClean(n uint32) bool
 	turnTheLog() error
 	moveBlocks(moves []move) error
@@ -85,6 +86,9 @@ func (t *tiers) demote() bool {
 	f := &t.flash
 	f.renew(t.segs, done)
 	room := max(t.segs.FreeOf(disks.Capacity)-capacityKept, 0)
+	if t.core.short() {
+		room = 0 // the reserve is the cleaner's: each attempt would read a segment and ask for a checkpoint in vain
+	}
 	soon := free + f.waiting + f.emptying
 	// Writes wait only for room that demotion can make.
 	t.span.Store(min(easy, (soon+min(int32(f.gain/int64(t.segs.Bytes)), room))/2))
