@@ -27,6 +27,7 @@ type batch struct {
 	wholes  int                // blocks of fresh that are not compressed
 	wholeAt int                // where in buf these are staged; 0: nowhere
 	copies  int64              // pages that clones and copies of shared pages add
+	reached int64              // sum of reachOf for the slices of an unmap or clone
 	before  format.Position
 	plain   [dedup.BlockSize]byte // content of a block on its way to the cache
 
@@ -179,7 +180,7 @@ func (b *batch) putAddresses() {
 }
 
 func (b *batch) reset() {
-	b.end, b.n, b.bytes, b.copies = format.CommitHeaderSize, 0, 0, 0
+	b.end, b.n, b.bytes, b.copies, b.reached = format.CommitHeaderSize, 0, 0, 0, 0
 	b.wholes, b.wholeAt, b.relaxed = 0, 0, false
 	b.striped.blocks, b.striped.bytes = 0, 0
 	clear(b.fresh)

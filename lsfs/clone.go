@@ -288,6 +288,7 @@ func (s *Store) stageClone(r format.Record, refuse bool) error {
 		if err != nil {
 			return err
 		}
+		s.batch.reached += reachOf(s.pg)
 		done += b - a
 	}
 	s.batch.copies += pages

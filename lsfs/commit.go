@@ -25,7 +25,7 @@ func (s *Store) stage(op *Op, refuse bool) error {
 	}
 	// An operation that was admitted before the cleaner gave up already has its number, and other replicas have it:
 	// it may use the reserve.
-	refuse = refuse && !op.timely
+	full, refuse := refuse, refuse && !op.timely
 	n, was := int(op.recordBytes), b.mark(s.bids.allotted)
 	if err = s.stageRecord(&to, op, b.buf[b.end:b.end+n], refuse); err == nil && to.copies > 0 {
 		b.copies += to.copies
@@ -33,6 +33,9 @@ func (s *Store) stage(op *Op, refuse bool) error {
 	}
 	if err == nil && (to.copies > 0 || s.detaches(to.volume, op)) {
 		err = s.stageReferences(to.volume, op)
+	}
+	if err == nil && op.sliced(&s.cfg.portions) {
+		err = s.claim(b, full)
 	}
 	if err == nil && op.Kind.fills() {
 		err = s.stageRoom(&to, op, &was, refuse)
@@ -122,7 +125,8 @@ func (s *Store) stageRecord(to *aim, op *Op, at []byte, refuse bool) error {
 	case OpWrite, OpCopy:
 		err = s.stageBlocks(to.volume, op, at[format.OpFixed:])
 	case OpUnmap, OpClear:
-		return s.stageUnmap(to.volume, uint64(op.Start), uint64(op.Count))
+		s.batch.reached, err = s.stageUnmap(to.volume, uint64(op.Start), uint64(op.Count))
+		return err
 	}
 	if err != nil {
 		return err

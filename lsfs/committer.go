@@ -135,6 +135,7 @@ func (s *Store) runBatch(refuse bool) {
 		return
 	}
 	s.nextRound()
+	s.claimed.Store(0)
 	b.reset()
 	if !s.stripes.inUse() {
 		b.plan() // else the stripes copy the blocks
@@ -162,6 +163,12 @@ func (s *Store) runBatch(refuse bool) {
 		if op.err == nil {
 			s.gaps.offer(op.Kind.fills() || op.Kind.empties())
 			op.err = s.stage(op, refuse)
+		}
+		if op.err == errClaimed {
+			op.err = nil
+			s.putBack(i)
+			s.shortage.raise()
+			break
 		}
 	}
 	s.known = nil
@@ -220,16 +227,6 @@ func (s *Store) finish() {
 	if s.onCommit != nil {
 		s.onCommit()
 	}
-}
-
-// cutInside allows a checkpoint between two slices of the unmap or clone that is being applied. That record is alone
-// in its commit; done is the number of its blocks that are applied.
-func (s *Store) cutInside(done uint64) error {
-	cut := func() { s.ckpt.beginCut(s.batch.before, done) }
-	if s.ckpt.due() {
-		cut()
-	}
-	return s.ckpt.relieve(cut)
 }
 
 func (s *Store) reapAll(bids []BID) {

@@ -50,6 +50,7 @@
 //	queue.go committer.go        queued operations and tasks, and the role that commits them
 //	gather.go take.go            how long a commit waits for more operations; which ones share it
 //	batch.go commit.go task.go movetask.go snapshotrecord.go  how they become a commit
+//	sliced.go                    room for long unmaps and clones, and checkpoints inside them
 //	stripes.go trial.go          long commits that use several disks at once; whether that pays
 //	warm.go                      which written blocks enter the cache
 //	checkpoint.go backlog.go load.go replay.go stored.go  how the state gets to a device and back

@@ -37,8 +37,7 @@ func newEdge(t *testing.T, blockBytes int, share float64) *edge {
 }
 
 func newEdgeOn(t *testing.T, r *rig, blockBytes int, share float64) *edge {
-	r.opts = func(c *Config) { c.ScrubInterval, c.MergeInterval, c.ReadAhead = -1, -1, -1 }
-	r.configure()
+	r.cfg.ScrubInterval, r.cfg.MergeInterval, r.cfg.ReadAhead = -1, -1, -1
 	e := &edge{Store: r.start(), t: t, disk: r.disks["disk0"], rng: rand.New(rand.NewPCG(1, 8)), words: blockBytes / 8}
 	t.Cleanup(func() { mustClose(t, e.Store) })
 	mustCreate(t, e.Store, 1, 256<<10)

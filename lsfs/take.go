@@ -72,15 +72,7 @@ func batchTarget(segs *disks.Segments) int64 { return min(commitTarget, int64(se
 // alone says whether an operation gets a commit of its own. Operations that are applied in slices do: a checkpoint may
 // be cut between two of them.
 func (op *Op) alone(most *portions) bool {
-	switch op.Kind {
-	case OpUnmap, OpClear:
-		return uint64(op.Count) > most.unmap
-	case OpClone:
-		return uint64(op.Count) > most.clone
-	case opTask:
-		return op.task.alone()
-	}
-	return op.Kind == OpRollback
+	return op.sliced(most) || op.Kind == opTask && op.task.alone() || op.Kind == OpRollback
 }
 
 // claims says whether an operation changes its volumes as a whole. All operations of a batch are staged before the

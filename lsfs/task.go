@@ -184,7 +184,7 @@ func (t *task) record(s *Store, buf []byte) ([]byte, error) {
 		if v == nil || t.start < size || tail < t.end || v.floor != t.floor {
 			return nil, nil
 		}
-		if err := s.stageUnmap(v, t.start, t.end-t.start); err != nil {
+		if _, err := s.stageUnmap(v, t.start, t.end-t.start); err != nil {
 			return nil, err
 		}
 		return format.AppendVolume(buf, format.RecordTrim, uint64(t.volume), t.start, t.end), nil

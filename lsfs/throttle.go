@@ -71,6 +71,7 @@ type room struct {
 	garbage   int          // Config.GarbageMax
 	slack     int64        // charges may exceed usable by so many bytes
 	waiting   atomic.Int64 // stored bytes of queued operations
+	claimed   atomic.Int64 // bytes that the next operation waits for: see claim
 
 	// Dirty pages at which a checkpoint begins (see laden), and at which operations wait for it.
 	dirtySoft, dirtyLate, dirtyHard int64
@@ -152,7 +153,7 @@ func (r *room) span() int32 {
 // room for the pages that the last checkpoint has spared, and for the overhead of checkpoints.
 func (r *room) reserve() int32 {
 	pages := r.state.pg.DirtyPages() + r.cut.Left()
-	bytes := r.pieceBytes() + (2*(pages+pages/64)+r.cut.Spared())*format.PageSize + r.overhead()
+	bytes := r.pieceBytes() + r.claimed.Load() + (2*(pages+pages/64)+r.cut.Spared())*format.PageSize + r.overhead()
 	return int32(reserveSegments + bytes/int64(r.state.segs.Bytes))
 }
 

@@ -9,16 +9,17 @@ import (
 )
 
 // stageUnmap makes sure that the metadata of an unmap can be read before the unmap is logged. Otherwise neither this
-// process nor a later replay could apply the record.
-func (s *state) stageUnmap(v *Volume, start, count uint64) error {
+// process nor a later replay could apply the record. It returns the sum of reachOf for all slices.
+func (s *state) stageUnmap(v *Volume, start, count uint64) (reached int64, err error) {
 	for i := start; i < start+count; {
 		stop := s.nextSlice(i, start+count, count)
 		if err := s.requireUnmap(v, i, stop); err != nil {
-			return err
+			return 0, err
 		}
+		reached += reachOf(s.pg)
 		i = stop
 	}
-	return nil
+	return reached, nil
 }
 
 // applyUnmap removes the mappings of a range in slices. An unmap that is no longer than one slice is applied at once.
