@@ -20,8 +20,7 @@ func (s *Store) stage(op *Op, refuse bool) error {
 		return err
 	}
 	if refuse && (op.changesBlocks() && s.exhausted() || !s.roomToLog()) {
-		s.stats.spaceRefused.Add(1)
-		return fmt.Errorf("volume %d: %w", op.Volume, errLastSegments)
+		return s.keepLast(op.Volume)
 	}
 	// An operation that was admitted before the cleaner gave up already has its number, and other replicas have it:
 	// it may use the reserve.

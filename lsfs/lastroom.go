@@ -1,6 +1,10 @@
 package lsfs
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/twinsan/twinsan/vol"
+)
 
 // Operations that need no room go on in a full pool, but their commits and changed pages take segments too, and so does
 // each start. The cleaner may be unable to win these back, and a halted pool (doubts.low) frees none at all. A
@@ -12,9 +16,6 @@ import "fmt"
 //	exhausted         any change of blocks, even with a number
 //	roomToLog         any commit
 //	roomToCheckpoint  checkpoints that free nothing
-
-// errLastSegments is the error of an operation or task that is refused for the sake of checkpoints.
-var errLastSegments = fmt.Errorf("the last free segments are kept for checkpoints: %w", ErrNoSpace)
 
 // haltedSegments are kept in a halted pool: one for the checkpoints of corrected counts, and one for those that free
 // space again. A restart may come between them.
@@ -36,6 +37,16 @@ func (r *room) spent() bool {
 
 // exhausted says whether half of the reserve is used up. A replica then refuses what an owner with more room admitted.
 func (r *room) exhausted() bool { return !r.spares(reserveSegments / 2) }
+
+// keepLast is the error of a change to a volume that is refused for the sake of checkpoints.
+func (r *room) keepLast(id vol.ID) error {
+	r.stats.spaceRefused.Add(1)
+	why := "the cleaner finds nothing to free, so the pool needs another disk"
+	if r.state.doubts.low.Load() {
+		why = "the pool frees nothing until a scrub has ended"
+	}
+	return fmt.Errorf("volume %d: %s: %w", id, why, ErrNoSpace)
+}
 
 // roomToLog says whether a batch fits the log's open segment, or the log may take another one.
 func (r *room) roomToLog() bool {

@@ -134,7 +134,7 @@ func (s *Store) runTask(t *task) error {
 // stageTask appends the record of a task to the batch. A task that has nothing to do, or cannot be done, has none.
 func (s *Store) stageTask(t *task) error {
 	if !s.roomToLog() {
-		return fmt.Errorf("volume %d: %w", t.volume, errLastSegments)
+		return s.keepLast(t.volume)
 	}
 	b := &s.batch
 	record, err := t.record(s, b.buf[b.end:b.end])
