@@ -2,6 +2,8 @@ package lsfs
 
 import (
 	"cmp"
+	"context"
+	"time"
 
 	"github.com/twinsan/twinsan/lsfs/format"
 	"github.com/twinsan/twinsan/lsfs/pages"
@@ -16,37 +18,64 @@ type wrongCount struct {
 	have, want uint32
 }
 
+// harmless says whether the count only keeps a block that could go. Its correction can wait.
+func (w wrongCount) harmless() bool { return w.bid != 0 && w.page == 0 && w.want < w.have }
+
 // corrected is the result of a correction.
 type corrected struct {
 	low     uint64 // counts that were too low
 	changed uint64
 	wrong   []wrongCount // changed counts that the store did not raise itself (refsKept)
 	dead    []BID        // identities that maps name although they do not exist
+	left    []wrongCount // harmless counts for whose pages there was no room
 }
 
 // correctedAtOnce is how many counters are corrected before a checkpoint may be needed. At worst, each of them is on
 // a page of its own.
 const correctedAtOnce = 256
 
+// correctWait is how long a correction waits for the cleaner to make room for more of it.
+const correctWait = time.Minute
+
 // correctCounts sets counters to what the maps say, if they still have the value that was found. It returns when the
 // newest two roots have the right counters: the log does not contain the correction, so a start from an older root
 // could not replay later records.
-func (s core) correctCounts(wrong []wrongCount) (done corrected, err error) {
-	err = s.inRole(func() error { return s.runCorrect(wrong, &done) })
-	return done, err
+func (s core) correctCounts(ctx context.Context, wrong []wrongCount) (done corrected, err error) {
+	for ; ; wrong, done.left = done.left, nil {
+		err = s.inRole(func() error { return s.runCorrect(wrong, &done) })
+		if err != nil || len(done.left) == 0 || !s.awaitRoomToShed(ctx) {
+			return done, err
+		}
+	}
+}
+
+// awaitRoomToShed says whether the cleaner makes room for more changed pages within correctWait.
+func (s core) awaitRoomToShed(ctx context.Context) bool {
+	for end := time.Now().Add(correctWait); s.roomToShed(1) == 0; time.Sleep(cleanTick / 10) {
+		if s.doubts.low.Load() || ctx.Err() != nil || s.Failure() != nil || time.Now().After(end) {
+			return false
+		}
+	}
+	return true
 }
 
 func (s core) runCorrect(wrong []wrongCount, done *corrected) error {
-	var left error
+	var failed error
 	s.mu.RLock()
 	dangling := s.doubts.dangling
 	s.mu.RUnlock()
+	before, room := done.changed, s.roomToShed(1) > 0
 	for i, w := range wrong {
 		if i%correctedAtOnce == correctedAtOnce-1 {
 			s.nextRound()
 			if err := s.ckpt.admit(); err != nil {
 				return err
 			}
+			room = room && s.roomToShed(1) > 0
+		}
+		if !room && w.harmless() {
+			done.left = append(done.left, w)
+			continue
 		}
 		dead, changed, err := s.correctOne(w)
 		if dead {
@@ -55,7 +84,7 @@ func (s core) runCorrect(wrong []wrongCount, done *corrected) error {
 			done.low++
 		}
 		if err != nil {
-			left = cmp.Or(left, err) // the other counters are corrected all the same
+			failed = cmp.Or(failed, err) // the other counters are corrected all the same
 			continue
 		}
 		if !changed {
@@ -68,15 +97,15 @@ func (s core) runCorrect(wrong []wrongCount, done *corrected) error {
 	s.mu.RLock()
 	dangling = s.doubts.dangling != dangling
 	s.mu.RUnlock()
-	if done.changed == 0 && !dangling {
-		return left
+	if done.changed == before && !dangling {
+		return failed
 	}
 	s.ckpt.wait()
 	for range 2 {
 		s.ckpt.beginCut(s.log.position(), 0)
 		s.ckpt.wait()
 	}
-	return cmp.Or(s.Failure(), left)
+	return cmp.Or(s.Failure(), failed)
 }
 
 // correctOne corrects one counter if it still has the value that was found. dead says that maps name the identity

@@ -230,3 +230,22 @@ func TestHaltedRestarts(t *testing.T) {
 		})
 	}
 }
+
+// TestHaltedKeepsMany: the identities that a halted pool has kept are on more pages than it has room for. The scrub
+// ends the halt first, if it lasts, and then the identities, as the cleaner makes room.
+func TestHaltedKeepsMany(t *testing.T) {
+	oneClient(t)
+	t.Parallel()
+	for _, lasts := range []bool{true, false} {
+		e := newShuffled(t, 32<<20)
+		e.doubts.low.Store(true)
+		e.client.must(&Op{Kind: OpUnmap, Volume: 1, ID: vol.OpID{Epoch: 1, Seq: e.seq + 1}, Count: shuffledBlocks / 2})
+		e.doubts.low.Store(lasts)
+		e.rest()
+		takeFree(e.Store, e.reserve()+1)
+		if mustScrub(t, e.Store); !e.Scrub().Reclaim || e.stored.Load() != shuffledBlocks/2 {
+			t.Fatalf("%d blocks are stored: %+v", e.stored.Load(), e.Scrub())
+		}
+		mustCheck(t, e.Store)
+	}
+}

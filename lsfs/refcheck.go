@@ -28,7 +28,8 @@ type refCheck struct {
 	dead   func(l suspect) // called for each identity that a map names and that does not exist
 	least  uint64          // windowLeast
 
-	blind bool // some identities cannot be read
+	blind   bool // some identities cannot be read
+	cramped bool // there is no room to correct harmless counts, so they are not listed
 }
 
 // refStore is what counting references needs of the store.
@@ -40,7 +41,7 @@ type refStore interface {
 	eachCountedLeaf(ctx context.Context, throttle readThrottle, skip func(leaf uint32) bool,
 		f func(v vol.ID, first uint64, leaf uint32, data []byte)) error
 	watchRefs(r *refPass)
-	correctCounts(wrong []wrongCount) (corrected, error)
+	correctCounts(ctx context.Context, wrong []wrongCount) (corrected, error)
 	checkpoint() error
 	yield(y *yielding, worked time.Duration, stop <-chan struct{})
 	health
@@ -72,7 +73,9 @@ func (k *refCheck) references(ctx context.Context) error {
 	if err == nil && right && k.doubts.low.Swap(false) {
 		k.news.event(Event{Code: "reclaim-resumed",
 			Text: "all reference counts are right: space is freed again"})
-		return k.core.checkpoint() // its superblocks tell the next start
+		if err = k.core.checkpoint(); err == nil && k.cramped { // its superblocks tell the next start
+			_, err = k.prove(ctx, 0) // now the cleaner makes room
+		}
 	}
 	return err
 }
@@ -81,7 +84,7 @@ func (k *refCheck) references(ctx context.Context) error {
 // no count was too low.
 func (k *refCheck) prove(ctx context.Context, at uint64) (right bool, err error) {
 	low, whole, end := uint64(0), at == 0, pageUp(k.core.entriesEnd())
-	k.blind = false
+	k.blind, k.cramped = false, false
 	for first := true; at < end; first = false {
 		w := k.core.identityWindow(at, windowPages(k.core.identityPageCount(), k.least), 1)
 		k.blind = k.blind || w.unread != nil
@@ -92,8 +95,8 @@ func (k *refCheck) prove(ctx context.Context, at uint64) (right bool, err error)
 			var again []wrongCount
 			if again, err = window(); err == nil {
 				var done corrected
-				done, err = k.correct(inBoth(wrong, again))
-				if low += done.low; err == nil && done.changed > 0 && wrongMax <= len(wrong) {
+				done, err = k.correct(ctx, inBoth(wrong, again))
+				if low += done.low; err == nil && (done.changed > 0 || len(done.left) > 0) && wrongMax <= len(wrong) {
 					continue // there may be more in this window
 				}
 			}
@@ -210,7 +213,10 @@ func (k *refCheck) comparePage(r *refPass, first uint64, page []byte) (wrong []w
 			r.live[e.Addr.Segment()] += e.Share()
 		}
 		if want, ok := r.counted(uint64(bid)); ok && (e.Addr == 0 && want != 0 || e.Addr != 0 && e.Refs != want) {
-			wrong = append(wrong, wrongCount{bid: makeBID(uint64(bid), e.Generation), have: e.Refs, want: want})
+			w := wrongCount{bid: makeBID(uint64(bid), e.Generation), have: e.Refs, want: want}
+			if !k.cramped || !w.harmless() {
+				wrong = append(wrong, w)
+			}
 		}
 	}
 	return wrong
@@ -228,7 +234,7 @@ func (k *refCheck) compareLive(r *refPass) (wrong []wrongCount) {
 }
 
 // correct sets the wrong counters to what the maps say, and reports them.
-func (k *refCheck) correct(wrong []wrongCount) (corrected, error) {
+func (k *refCheck) correct(ctx context.Context, wrong []wrongCount) (corrected, error) {
 	for _, w := range wrong {
 		if w.have < w.want && !k.doubts.low.Swap(true) {
 			k.news.event(Event{Code: "refs-low",
@@ -236,7 +242,11 @@ func (k *refCheck) correct(wrong []wrongCount) (corrected, error) {
 				Err:  corruptAt(k.segs, "identity", 0, w.want, w.have, nil)})
 		}
 	}
-	done, err := k.core.correctCounts(wrong)
+	done, err := k.core.correctCounts(ctx, wrong)
+	if len(done.left) > 0 {
+		k.cramped = true
+		k.doubts.high.Store(true)
+	}
 	for _, b := range done.dead {
 		k.dead(suspect{bid: b, nowhere: true})
 		k.pass.pin(true)

@@ -51,7 +51,7 @@ func (c *countedStore) watchRefs(*refPass) {}
 
 func (c *countedStore) yield(*yielding, time.Duration, <-chan struct{}) { c.yields++ }
 
-func (c *countedStore) correctCounts(wrong []wrongCount) (done corrected, err error) {
+func (c *countedStore) correctCounts(_ context.Context, wrong []wrongCount) (done corrected, err error) {
 	c.corrections = append(c.corrections, slices.Clone(wrong))
 	for _, w := range wrong {
 		format.PutEntryRefs(format.EntryAt(c.page[:], int(w.bid.slot())), w.want)

@@ -312,7 +312,7 @@ func TestCorrectedCountersBesideDamage(t *testing.T) {
 	r.spoilPage(s, page)
 	forgetPages(s)
 	var damage *CorruptError
-	if _, err := s.rooms().phases.refs.correct([]wrongCount{{bid: 1, have: 1, want: 2},
+	if _, err := s.rooms().phases.refs.correct(t.Context(), []wrongCount{{bid: 1, have: 1, want: 2},
 		{bid: 90, have: 1, want: 2}}); !errors.As(err,
 		&damage) {
 		t.Fatal(err)
