@@ -10,8 +10,8 @@ import (
 	"math/rand/v2"
 	"net"
 	"os"
+	"regexp"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -393,11 +393,11 @@ func (m *machine) hopeless() bool {
 	if !m.damaged.Load() {
 		return false
 	}
+	reasons := regexp.MustCompile("corrupt page|until a scrub has ended|the cleaner finds nothing to free")
 	for _, p := range m.o.running() {
 		for _, v := range p.Volumes() {
 			for _, r := range v.Status().Replicas {
-				if why := fmt.Sprint(r.Obstacle); r.Node == m.id &&
-					(strings.Contains(why, "corrupt page") || strings.Contains(why, "until a scrub has ended")) {
+				if r.Node == m.id && reasons.MatchString(fmt.Sprint(r.Obstacle)) {
 					return true
 				}
 			}

@@ -320,12 +320,16 @@ func (o *ordeal) verify() {
 // awaitRest waits until the disks have next to nothing to do. Without hosts all work has to end, and a drain that has
 // not ended must say why.
 func (o *ordeal) awaitRest() {
+	most := int64(4 << 20)
 	for _, p := range o.running() {
 		p.store.StopScrub() // a scheduled one is slow
+		if slices.ContainsFunc(p.store.Devices(), func(d disks.Info) bool { return d.Stuck != "" }) {
+			most += 8 << 20 // a drain tries its unreadable blocks again each minute
+		}
 	}
 	rests := func() bool {
 		o.traffic.Store(0)
-		return pause(o.ctx, time.Minute) && o.traffic.Load() < 4<<20 || !o.healthy() // then resyncs are repeated
+		return pause(o.ctx, time.Minute) && o.traffic.Load() < most || !o.healthy() // then resyncs are repeated
 	}
 	if !o.within(10*time.Minute, rests) {
 		o.failf("without hosts the nodes still read and write %d bytes in a minute", o.traffic.Load())
