@@ -116,6 +116,7 @@ func (b *brimming) mustRecover() {
 // TestFullPoolLasts: operations that need no room do not use up the last free segments. An owner refuses them before
 // its store would.
 func TestFullPoolLasts(t *testing.T) {
+	oneClient(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBrimming(t, false)
@@ -137,6 +138,7 @@ func TestFullPoolLasts(t *testing.T) {
 // TestFullPoolGoesOn: a full pool takes writes that need no room, and the cleaner does not begin anew for each. It
 // takes new data again when it is emptied.
 func TestFullPoolGoesOn(t *testing.T) {
+	oneClient(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBrimming(t, false)
