@@ -769,6 +769,36 @@ func fillNoise(c *client, seq *vol.Seq, blocks int, shift uint64) {
 	}
 }
 
+// TestSalvageBesideDrained: a drained disk may be taken out at any time, so a salvage keeps none of its old blocks.
+func TestSalvageBesideDrained(t *testing.T) {
+	t.Parallel()
+	r := &salvageRig{rig: newRig(t, 1, 16<<20, 32<<20)}
+	r.persist()
+	s := r.start()
+	v, c := poured(t, s, 1000)
+	c.must(&Op{Kind: OpUnmap, Volume: 1, ID: vol.OpID{Epoch: 1, Seq: v.Meta().Durable.Seq + 1}, Count: 500})
+	drained := deviceAt(t, s, "disk0").ID
+	if err := s.DrainDevice(t.Context(), drained); err != nil {
+		t.Fatal(err)
+	}
+	waitDrained(t, s, drained)
+	mustClose(t, s)
+	last := s.supers.Last()
+	for _, x := range slices.Concat(last.Root, last.Previous) {
+		d, off := s.segs.Locate(x.Addr)
+		r.disks[d.Path()].Overwrite(off, make([]byte, roundUp(x.Len)+format.PageSize)) // with its parity
+	}
+	if report := r.salvage(t); report.Blocks < 500 {
+		t.Fatalf("%+v", report)
+	}
+	s = r.start()
+	if err := s.RemoveDevice(t.Context(), drained); err != nil {
+		t.Fatal(err)
+	}
+	mustCheck(t, s)
+	mustClose(t, s)
+}
+
 // TestSalvageCapacity loses the flash of a pool, with log and maps: what had moved to capacity is kept.
 func TestSalvageCapacity(t *testing.T) {
 	oneClient(t)

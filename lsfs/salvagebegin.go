@@ -94,6 +94,9 @@ func (x *salvager) survey(s *Store) (newest uint64) {
 	var mu sync.Mutex // guards newest and x.walk
 	var group sync.WaitGroup
 	for _, m := range t.Disks() {
+		if m.Dispensable() {
+			continue // its blocks are old copies, and it may be taken out at any time
+		}
 		group.Go(func() {
 			page := device.AlignedBuffer(format.PageSize)
 			defer device.FreeAligned(page)

@@ -90,6 +90,9 @@ func (d *Disk) Lost() bool { return d.state == format.MemberLost }
 // Leaving says whether the data of the disk has to move to other disks. The caller has the store's lock.
 func (d *Disk) Leaving() bool { return leaves(d.state) || d.Lost() }
 
+// Dispensable says whether the disk counts as holding no data: it is drained, or has not joined yet.
+func (d *Disk) Dispensable() bool { return holdsNothing(d.state) }
+
 // offset converts an address into an offset on the disk.
 func (d *Disk) offset(segmentBytes uint32, a format.Addr) int64 {
 	return format.SuperblockArea + int64(a.Segment()-d.First)*int64(segmentBytes) + int64(a.Offset())
