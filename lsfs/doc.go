@@ -61,7 +61,7 @@
 //	throttle.go admit.go reserve.go budget.go  free space, and operations that wait for it; RAM for metadata
 //	yield.go                     pauses of background work
 //	tenant.go lost.go            what package disks asks when the list of devices changes; devices that were given up
-//	lastroom.go startroom.go     the last free segments: what a full pool refuses; those that a start needs
+//	lastroom.go startroom.go     what a full pool refuses; the free segments that a start needs
 //	resolve.go spots.go          from blocks of a volume to their places: for a read; for a tour
 //	volumes.go snapshot.go read.go versions.go repair.go extents.go pin.go devices.go  what callers see
 //

@@ -93,8 +93,8 @@ func (e *edge) mustCommit() {
 }
 
 // slowFlushes lets virtual time pass while checkpoints follow each other.
-func (e *edge) slowFlushes() {
-	e.disk.Observe(func(op devicetest.Op) {
+func slowFlushes(disk *devicetest.Disk) {
+	disk.Observe(func(op devicetest.Op) {
 		if op.Kind == devicetest.Flush {
 			time.Sleep(10 * time.Millisecond)
 		}
@@ -285,7 +285,7 @@ func TestCleanerRests(t *testing.T) {
 				r := newRig(t, 1, c.size)
 				r.format(c.segment)
 				e := newEdgeOn(t, r, 480, c.share)
-				e.slowFlushes()
+				slowFlushes(e.disk)
 				e.rest()
 				takeFree(e.Store, e.reserve()+e.span()/5)
 				e.beat(30)

@@ -17,8 +17,8 @@ import (
 //	roomToLog         any commit
 //	roomToCheckpoint  checkpoints that free nothing
 
-// haltedSegments are kept in a halted pool: one for the checkpoints of corrected counts, and one for those that free
-// space again. A restart may come between them.
+// haltedSegments are kept in a halted pool: one to store corrected counts, and one to end the halt. A restart may come
+// between the two.
 const haltedSegments = 2
 
 // spares says whether so many segments are free besides the room for the next checkpoints.

@@ -171,11 +171,7 @@ func TestFullTiersRest(t *testing.T) {
 		leaveFree(s, disks.Flash, 0)
 		leaveFree(s, disks.Capacity, moveSegments)
 		for _, disk := range r.disks {
-			disk.Observe(func(op devicetest.Op) {
-				if op.Kind == devicetest.Flush {
-					time.Sleep(10 * time.Millisecond)
-				}
-			})
+			slowFlushes(disk)
 		}
 		resume()
 		time.Sleep(time.Minute)

@@ -21,7 +21,7 @@ type stall struct {
 	seen  supply // at the beginning of the pause
 }
 
-// supply is the number of segments that are free, and of those that checkpoints alone will free.
+// supply counts the free segments, and the segments that checkpoints alone will free.
 type supply struct{ free, coming int32 }
 
 const (

@@ -246,7 +246,7 @@ func TestSlowReadSparesCheckpoints(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		e := newEdge(t, 2048, 0.2)
-		e.slowFlushes()
+		slowFlushes(e.disk)
 		first := addrOf(t, e.Store, 0)
 		e.segs.Hold(first)
 		defer e.segs.LetGo(first)

@@ -108,7 +108,7 @@ func (t *Segments) Resume(next uint32, seq, checkpoint uint64, dated bool) {
 // was killed. The pool can do without a disk that holds no data.
 func (t *Segments) Flush() error {
 	for _, d := range t.Disks() {
-		if err := d.Flush(); err != nil && !d.Lost() && !holdsNothing(d.state) {
+		if err := d.Flush(); err != nil && !d.Lost() && !d.Dispensable() {
 			return fmt.Errorf("flush %s: %w", d.Path(), err)
 		}
 	}

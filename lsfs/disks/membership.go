@@ -470,7 +470,7 @@ func mustDrain(d *Disk) error {
 // expel takes a disk that holds nothing out of the list.
 func (m *Membership) expel(d *Disk) error {
 	err := m.rearrange(func() error {
-		if !holdsNothing(d.state) {
+		if !d.Dispensable() {
 			return mustDrain(d)
 		}
 		m.segs.part(d)
