@@ -16,7 +16,7 @@ import (
 // that gets false reads that metadata (ReadOld), and asks again.
 func (v *Volume) Admit(start vol.BlockNo, blocks []dedup.Block) bool {
 	s := v.s
-	if s.spent() {
+	if s.spent(uint32(len(blocks))) {
 		return false
 	}
 	add := takenBy(blocks)
@@ -29,22 +29,28 @@ func (v *Volume) Admit(start vol.BlockNo, blocks []dedup.Block) bool {
 			add, over = add+refs, over+refs+s.kept()
 		}
 	}
-	shared := s.pg.SharedPages() > 0
-	if add > 0 && s.refusing() {
+	shared, refusing := s.pg.SharedPages() > 0, s.refusing()
+	if add > 0 && refusing {
 		return false
 	}
-	if !shared && (add == 0 || over <= 0) || over+edgesMost*format.PageSize <= 0 && s.pg.MostParents() < s.parentsLast {
+	if !shared && (add == 0 || over <= 0) || !refusing && s.copiesFit(over) {
 		return true
 	}
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	edges := s.sharedEdges(v, uint64(start), uint64(start)+uint64(len(blocks)))
-	if edges > 0 && s.pg.Crowded(v.mapTree, uint64(start), uint64(start)+uint64(len(blocks)), s.parentsLast) {
+	end := uint64(start) + uint64(len(blocks))
+	edges := s.sharedEdges(v, uint64(start), end)
+	if edges > 0 && (refusing || s.pg.Crowded(v.mapTree, uint64(start), end, s.parentsLast)) {
 		return false
 	}
 	// A write that takes no more than it frees is admitted even to a full pool.
 	freed := s.freedWith(v, start, uint32(len(blocks)), 0)
 	return add == 0 && edges == 0 || min(over, add)+edges*format.PageSize <= freed
+}
+
+// copiesFit says whether any operation can copy its shared pages, in a pool that is so many bytes over its usable size.
+func (s *state) copiesFit(over int64) bool {
+	return over+edgesMost*format.PageSize <= 0 && s.pg.MostParents() < s.parentsLast
 }
 
 // ReadOld reads the metadata on which Admit, AdmitUnmap, Grows, UnmapGrows and Kept depend for a range.
@@ -78,15 +84,26 @@ func takenBy(blocks []dedup.Block) (bytes int64) {
 	return bytes
 }
 
+// UnmapPart returns how many of count blocks the next unmap should have. That is all of them, unless the pool lacks
+// room for the pages that may change. A shorter part ends with a leaf of the map.
+func (v *Volume) UnmapPart(start vol.BlockNo, count uint32) uint32 {
+	part := count
+	for part > format.WordsPerPage && !v.s.bears(part) {
+		part = max(part/2, format.WordsPerPage)
+		part -= uint32((start + vol.BlockNo(part)) % format.WordsPerPage)
+	}
+	return part
+}
+
 // AdmitUnmap says whether an unmap would find room, as Admit does for a write. An unmap needs room only where map
 // pages are shared, and while the pool frees nothing.
 func (v *Volume) AdmitUnmap(start vol.BlockNo, count uint32) bool {
 	s := v.s
-	if s.spent() {
+	if s.spent(count) {
 		return false
 	}
 	over := s.charged() + s.waiting.Load() - s.usable.Load()
-	if s.pg.SharedPages() == 0 || over+edgesMost*format.PageSize <= 0 && s.pg.MostParents() < s.parentsLast {
+	if s.pg.SharedPages() == 0 || s.copiesFit(over) {
 		return true
 	}
 	s.mu.RLock()
@@ -114,7 +131,7 @@ func (v *Volume) UnmapGrows(start vol.BlockNo, count uint32) bool {
 // count as kept, and so do all blocks while the pool frees nothing and has no room to spare.
 func (v *Volume) Kept(start vol.BlockNo, count uint32) bool {
 	s := v.s
-	if s.spent() {
+	if s.spent(count) {
 		return true
 	}
 	if s.pg.SharedPages() == 0 {

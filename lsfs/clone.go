@@ -221,7 +221,8 @@ func (v *Volume) AdmitClone(start vol.BlockNo, source vol.ID, sourceStart vol.Bl
 	s := v.s
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	c := clone{v: v, src: s.holderOf(source), start: uint64(start), source: uint64(sourceStart), count: uint64(count)}
+	c := clone{v: v, src: s.holderOf(source), start: uint64(start), source: uint64(sourceStart), count: uint64(count),
+		most: s.portions.clone}
 	if c.src == nil || c.src.forging || ClonedBlocksMax < count || !v.holds(c.start, c.count) ||
 		!c.src.holds(c.source, c.count) {
 		return true
@@ -234,7 +235,7 @@ func (v *Volume) AdmitClone(start vol.BlockNo, source vol.ID, sourceStart vol.Bl
 		}
 	}
 	full := s.usable.Load() < s.charged()+s.waiting.Load()+pages*format.PageSize+kept
-	full = full || s.spent() || pages > 2 && s.refusing()
+	full = full || s.spent(2*count) || pages > 2 && s.refusing() || c.sliced() && !s.bears(2*count)
 	if full || s.pg.Crowded(v.mapTree, c.start, c.start+c.count, s.parentsLast) {
 		return false
 	}

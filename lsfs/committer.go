@@ -221,6 +221,7 @@ func (s *Store) finish() {
 			}
 		}
 		b.ops[i] = nil
+		s.waitingPages.Add(-op.pages)
 		op.Done(op, err)
 	}
 	b.ops = b.ops[:0]

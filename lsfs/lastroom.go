@@ -3,6 +3,7 @@ package lsfs
 import (
 	"fmt"
 
+	"github.com/twinsan/twinsan/lsfs/format"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -13,7 +14,7 @@ import (
 //
 //	refusing          new data
 //	spent             any change of blocks, before the owner of a volume gives it a number
-//	exhausted         any change of blocks, even with a number
+//	exhausted         any change of blocks, even with a number; snapshots and rollbacks without one
 //	roomToLog         any commit
 //	roomToCheckpoint  checkpoints that free nothing
 
@@ -21,18 +22,47 @@ import (
 // between the two.
 const haltedSegments = 2
 
-// spares says whether so many segments are free besides the room for the next checkpoints.
-func (r *room) spares(segments int32) bool {
-	return r.unwritten()+int64(segments)*int64(r.state.segs.Bytes) <= r.unused()
+// beyond is the free bytes besides so many segments and the room for the next checkpoints. It may be negative.
+func (r *room) beyond(segments int32) int64 {
+	return r.unused() - r.unwritten() - int64(segments)*int64(r.state.segs.Bytes)
 }
+
+// spares says whether so many segments are free besides the room for the next checkpoints.
+func (r *room) spares(segments int32) bool { return r.beyond(segments) >= 0 }
 
 // refusing says whether the store refuses operations that need space, because even the cleaner finds none. Then
 // something is wrong with the pool, such as segments that cannot be read.
 func (r *room) refusing() bool { return r.shortage.full.Load() && r.short() }
 
-// spent says whether the owner of a volume must admit no change of blocks, not even an unmap.
-func (r *room) spent() bool {
-	return r.state.doubts.low.Load() && r.tight() || r.refusing() && !r.spares(moveSegments)
+// spent says whether the owner of a volume must not admit a change of so many blocks, not even an unmap. A node
+// withdraws if its store refuses an operation that it has given a number.
+func (r *room) spent(blocks uint32) bool {
+	halted := r.state.doubts.low.Load()
+	return halted && r.tight() ||
+		(halted || r.refusing()) && r.beyond(moveSegments) < pageBytes(r.waitingPages.Load()+r.pagesFor(blocks))
+}
+
+// bears says whether a long unmap or clone of so many blocks has room without the cleaner, which may fail to make more.
+func (r *room) bears(blocks uint32) bool {
+	return r.pagesFor(blocks) <= r.roomForPages() && !r.spent(blocks)
+}
+
+// pagesOfAny is the room that any operation may take. In a full pool it gets some three checkpoints of its own, each
+// with pages of the directory, headers and parity.
+const pagesOfAny = 24
+
+// pagesFor estimates the most pages that checkpoints write for a change of so many blocks. Each old identity may be on
+// a page of its own. If all pages may be dirty at once, each counts once at most.
+func (r *room) pagesFor(blocks uint32) int64 {
+	words := int64(blocks)
+	if r.state.pg.SharedPages() > 0 {
+		words += 2 * format.WordsPerPage // a copy of its first and its last leaf may count all their references
+	}
+	n := r.state.identitiesMost(words)
+	if all := r.state.pg.Pages(); all < r.dirtyHard {
+		n = min(n, all)
+	}
+	return pagesOfAny + n
 }
 
 // exhausted says whether half of the reserve is used up. A replica then refuses what an owner with more room admitted.
@@ -46,6 +76,14 @@ func (r *room) keepLast(id vol.ID) error {
 		why = "the pool frees nothing until a scrub has ended"
 	}
 	return fmt.Errorf("volume %d: %s: %w", id, why, ErrNoSpace)
+}
+
+// roomToSnapshot returns nil if the owner of a volume may admit a snapshot or a rollback.
+func (r *room) roomToSnapshot(id vol.ID) error {
+	if r.exhausted() && (r.refusing() || r.state.doubts.low.Load()) {
+		return r.keepLast(id)
+	}
+	return nil
 }
 
 // roomToLog says whether a batch fits the log's open segment, or the log may take another one.

@@ -89,8 +89,9 @@ type Op struct {
 	// may undo it, together with all later operations.
 	Relaxed bool
 
-	// Admitted: Volume.Admit has allowed this OpWrite, so it is stored even beyond the usable size. It may free less
-	// than Admit has counted, because another write has come to share the old blocks.
+	// Admitted: Volume.Admit or AdmitClone has allowed this operation, so it is stored even if the cleaner has given up
+	// since. An OpWrite is stored even beyond the usable size. It may free less than Admit has counted, because another
+	// write has come to share the old blocks.
 	Admitted bool
 
 	// Sole: this node has the only good copy of the volume. Then an OpWrite, OpUnmap or OpClone whose metadata cannot
@@ -115,11 +116,20 @@ type Op struct {
 	task *task // of an opTask
 	recordBytes,
 	payloadBytes uint32
-	// timely: the store did not refuse growing operations when this one was appended.
+	pages int64 // its share of room.waitingPages
+	// timely: the store did not refuse growing operations when this one was admitted or appended.
 	timely bool
 }
 
 // changesBlocks says whether the operation changes the map of a volume block by block.
 func (op *Op) changesBlocks() bool {
 	return op.Kind.fills() || op.Kind.empties() || op.Kind == OpClone
+}
+
+// touched is the number of blocks whose identities the operation may change.
+func (op *Op) touched() uint32 {
+	if op.Kind == OpClone {
+		return 2 * op.Count // those of both ranges
+	}
+	return op.Count
 }

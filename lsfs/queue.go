@@ -54,8 +54,10 @@ func (q *queue) affordable(bytes int64) bool {
 // be stored, Done gets the error when its turn comes.
 func (s *Store) Append(op *Op) {
 	op.next, op.err, op.task, op.Refused = nil, nil, nil, nil
-	op.timely = !s.refusing()
+	op.timely = op.Admitted || !s.refusing()
 	s.inspect(op)
+	op.pages = s.pagesFor(op.touched())
+	s.waitingPages.Add(op.pages)
 	q := &s.queue
 	q.mu.Lock()
 	defer q.mu.Unlock()

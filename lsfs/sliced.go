@@ -10,7 +10,8 @@ import (
 // A long unmap or clone is applied in slices, and may change far more pages than the reserve has room for: one for each
 // block, where identities are scattered. Once it is logged it can neither fail nor wait for the cleaner, whose moves
 // need the committing role. So it claims the room before, which makes the pool short, and goes back to the queue until
-// the cleaner has done its work.
+// the cleaner has done its work. That happens on replicas. An owner admits only long operations that have room already
+// (UnmapPart, AdmitClone).
 
 // errClaimed sends an operation back to the head of the queue.
 var errClaimed = errors.New("the operation waits for room")
@@ -42,7 +43,7 @@ func (r *room) claim(b *batch, full bool) error {
 	case !full:
 		r.claimed.Store(pageBytes(n))
 		return errClaimed
-	case r.unwritten()+pageBytes(n)+cleanSegments*int64(r.state.segs.Bytes) <= r.unused():
+	case pageBytes(n) <= r.beyond(cleanSegments):
 		return nil
 	}
 	r.stats.spaceRefused.Add(1)

@@ -133,21 +133,21 @@ func (s *state) snapshotsOf(of vol.ID, match func(*Snapshot) bool) []*Snapshot {
 
 // AdmitSnapshot returns the error that an OpSnapshot of the volume would get now, or nil. It is for a caller that must
 // know this before it gives the operation a sequence number. The error is ErrSnapshots, ErrReferences, or ErrNoSpace
-// for a reserved volume. AdmitSnapshot does no I/O.
+// for a reserved volume and in the last free segments. AdmitSnapshot does no I/O.
 func (v *Volume) AdmitSnapshot() error {
 	s := v.s
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return errors.Join(s.roomForSnapshot(v, SnapshotsMax), s.keepsPromise(v))
+	return errors.Join(s.roomForSnapshot(v, SnapshotsMax), s.keepsPromise(v), s.roomToSnapshot(v.id))
 }
 
 // AdmitRollback returns the error that an OpRollback of the volume would get now, or nil: ErrNoVolume if the snapshot
-// is not here, or ErrReferences. It does no I/O.
+// is not here, ErrReferences, or ErrNoSpace in the last free segments. It does no I/O.
 func (v *Volume) AdmitRollback(snapshot vol.ID) error {
 	s := v.s
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return s.snapshotUsable(snapshot)
+	return cmp.Or(s.snapshotUsable(snapshot), s.roomToSnapshot(v.id))
 }
 
 // DeleteSnapshot removes a snapshot. The snapshot is gone for good on return. The space that only it used is freed in

@@ -73,6 +73,8 @@ type room struct {
 	waiting   atomic.Int64 // stored bytes of queued operations
 	claimed   atomic.Int64 // bytes that the next operation waits for: see claim
 
+	waitingPages atomic.Int64 // pagesFor of the operations that are queued or being applied
+
 	// Dirty pages at which a checkpoint begins (see laden), and at which operations wait for it.
 	dirtySoft, dirtyLate, dirtyHard int64
 	dirtyCheap                      int64 // see the constant of this name
@@ -206,14 +208,10 @@ const (
 
 // tight says whether the room might not suffice for the dirty pages and those of one more piece of work. The holder of
 // the committing role then waits for checkpoints (relieve).
-func (r *room) tight() bool {
-	return r.unused() < r.unwritten()+r.pieceBytes()+tightSegments*int64(r.state.segs.Bytes)
-}
+func (r *room) tight() bool { return r.beyond(tightSegments) < r.pieceBytes() }
 
 // roomForPages is how many pages operations may make dirty before the next look at the room.
-func (r *room) roomForPages() int64 {
-	return (r.unused() - r.unwritten() - tightSegments*int64(r.state.segs.Bytes)) * 8 / 9 / format.PageSize
-}
+func (r *room) roomForPages() int64 { return r.beyond(tightSegments) * 8 / 9 / format.PageSize }
 
 // fitsMoves says whether there is room to write so many bytes, and for the pages that change when so many blocks move.
 func (r *room) fitsMoves(blocks, bytes int) bool {
@@ -244,11 +242,11 @@ func (r *room) frees() bool {
 
 // roomToShed is how many map leaves can be shed with the room that there is, but not above most.
 func (r *room) roomToShed(most int64) int64 {
-	spare := int64(tightSegments + 1)
+	spare := int32(tightSegments + 1)
 	if r.shortage.full.Load() {
 		spare /= 2 // shedding is what can end the shortage
 	}
-	room := r.unused() - r.unwritten() - spare*int64(r.state.segs.Bytes)
+	room := r.beyond(spare)
 	if pageBytes(r.state.pg.Pages()) <= room {
 		return most
 	}

@@ -78,7 +78,7 @@ func (v *Volume) clone(r *Request) error {
 		return ErrBusy
 	}
 	w.op.Kind, w.op.Start, w.op.Count = lsfs.OpClone, start, uint32(count)
-	w.op.Source, w.op.SourceStart = src.id, from
+	w.op.Source, w.op.SourceStart, w.op.Admitted = src.id, from, true
 
 	lockBoth(v, src)
 	var err error

@@ -19,8 +19,8 @@ type edit struct {
 type edited interface {
 	// write commits whole blocks inside a held range; whole asks for one operation.
 	write(h *hold, start vol.BlockNo, data []byte, whole bool) error
-	// clear unmaps whole blocks inside a held range.
-	clear(h *hold, start vol.BlockNo, count uint32) error
+	// clear unmaps whole blocks inside a held range, by one operation. It returns how many: up to count.
+	clear(h *hold, start vol.BlockNo, count uint32) (uint32, error)
 }
 
 // overlay writes data at a byte offset inside the range.
@@ -50,11 +50,11 @@ func (e edit) unmap(off, n uint64) error {
 		}
 	}
 	for first < last {
-		part := min(last-first, unmapPart)
-		if err := e.of.clear(e.h, vol.BlockNo(first), uint32(part)); err != nil {
+		part, err := e.of.clear(e.h, vol.BlockNo(first), uint32(min(last-first, unmapPart)))
+		if err != nil {
 			return err
 		}
-		first += part
+		first += uint64(part)
 	}
 	if tail := end - last*blockSize; tail > 0 {
 		return e.overlay(last*blockSize, make([]byte, tail))

@@ -395,6 +395,7 @@ type faulty struct {
 	Pool
 	full   atomic.Bool
 	sealed atomic.Bool                       // no room for copies of shared metadata
+	tight  atomic.Bool                       // no room to unmap more than a leaf at once
 	broken atomic.Pointer[lsfs.CorruptError] // the error of each change of a map
 }
 
@@ -411,6 +412,13 @@ type sealedCopy struct {
 
 func (c sealedCopy) AdmitUnmap(start vol.BlockNo, count uint32) bool {
 	return c.Copy.AdmitUnmap(start, count) && !(c.f.sealed.Load() && count < 512)
+}
+
+func (c sealedCopy) UnmapPart(start vol.BlockNo, count uint32) uint32 {
+	if c.f.tight.Load() {
+		return min(count, 512)
+	}
+	return c.Copy.UnmapPart(start, count)
 }
 
 func (f *faulty) Append(op *lsfs.Op) {

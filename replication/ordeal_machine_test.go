@@ -384,6 +384,8 @@ func (o *ordeal) storeFailed(n *testNode, err error) {
 		o.logf("the store of node %d fails: %v", n.self, err)
 		if p.failed.Store(true); !m.damaged.Load() && !m.doomed.Load() {
 			o.failf("the sound store of node %d fails: %v", n.self, err)
+		} else if errors.Is(err, lsfs.ErrNoSpace) {
+			o.failf("node %d withdraws for lack of room: %v", n.self, err)
 		}
 	}
 }

@@ -53,6 +53,8 @@ type Copy interface {
 	Grows(start vol.BlockNo, blocks []dedup.Block) bool
 	// ReadOld reads the metadata on which Admit, AdmitUnmap, Grows, UnmapGrows and Kept depend for a range. It blocks.
 	ReadOld(ctx context.Context, start vol.BlockNo, count uint32) error
+	// UnmapPart returns how many of count blocks the next unmap should have: fewer if room is short. It does no I/O.
+	UnmapPart(start vol.BlockNo, count uint32) uint32
 	// AdmitUnmap is Admit for an unmap, which needs room if metadata is shared.
 	AdmitUnmap(start vol.BlockNo, count uint32) bool
 	// UnmapGrows is Grows for an unmap.

@@ -50,6 +50,27 @@ func TestUnmapWithoutRoom(t *testing.T) {
 	b.equal()
 }
 
+// TestUnmapInParts: where room is short, an unmap becomes several operations, with the same effect.
+func TestUnmapInParts(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	a, _ := b.pair(16 << 20)
+	want := pattern(1, 8<<20)
+	a.write(t, 0, want)
+	a.faults.tight.Store(true)
+	before := a.Volume(1).Status().Sequence
+	if err := a.do(&Request{Op: OpUnmap, Off: 1 << 20, Len: 5 << 20}); err != nil {
+		t.Fatal(err)
+	}
+	if n := a.Volume(1).Status().Sequence - before; n != 3 {
+		t.Errorf("%d operations, want 3", n)
+	}
+	if clear(want[1<<20 : 6<<20]); !bytes.Equal(a.read(t, 0, len(want)), want) {
+		t.Error("the volume has other content")
+	}
+	b.equal()
+}
+
 // TestFullPeer: the pool of a replica in sync is full. The owner refuses what needs room there, though
 // its own pool has some, and counts it.
 func TestFullPeer(t *testing.T) {

@@ -22,6 +22,14 @@ type space struct {
 // its room may be out of date.
 const roomMargin = 8 << 20
 
+// unmapPart returns how many of count blocks this node's pool should unmap at once.
+func (s *space) unmapPart(start vol.BlockNo, count uint32) uint32 {
+	if c := s.copy.Load(); c != nil {
+		return c.UnmapPart(start, count)
+	}
+	return count
+}
+
 // mayUnmap returns true if the pool of every member can take an unmap. It always can if no snapshot or
 // clone refers to the range. The other pools need no room if the unmap frees as much as it takes here.
 func (s *space) mayUnmap(start vol.BlockNo, count uint32) bool {

@@ -246,18 +246,18 @@ func (x *writer) write(h *hold, start vol.BlockNo, data []byte, whole bool) erro
 	return nil
 }
 
-// clear commits an unmap of whole blocks inside a locked range.
-func (x *writer) clear(h *hold, start vol.BlockNo, count uint32) error {
-	if !x.space.mayUnmap(start, count) {
-		return ErrNoSpace
+// clear commits an unmap of up to count whole blocks inside a locked range, and returns their number.
+func (x *writer) clear(h *hold, start vol.BlockNo, count uint32) (uint32, error) {
+	if count = x.space.unmapPart(start, count); !x.space.mayUnmap(start, count) {
+		return 0, ErrNoSpace
 	}
 	w := x.works.get(0)
 	if w == nil {
-		return ErrBusy
+		return 0, ErrBusy
 	}
 	w.op.Kind, w.op.Start, w.op.Count = lsfs.OpUnmap, start, count
 	_, err := x.of.execute(w, h)
-	return err
+	return count, err
 }
 
 // reduce turns data, whole blocks, into w's operation. Zero blocks need no data, blocks that the pool

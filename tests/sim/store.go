@@ -426,6 +426,8 @@ func (c *localCopy) AdmitClone(vol.BlockNo, vol.ID, vol.BlockNo, uint32) bool {
 	return true
 }
 
+func (c *localCopy) UnmapPart(_ vol.BlockNo, count uint32) uint32 { return count }
+
 func (c *localCopy) AdmitUnmap(vol.BlockNo, uint32) bool   { return true }
 func (c *localCopy) UnmapGrows(vol.BlockNo, uint32) bool   { return false }
 func (c *localCopy) AdmitSnapshot() error                  { return nil }
