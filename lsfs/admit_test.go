@@ -124,6 +124,21 @@ func TestFullCopiesNothing(t *testing.T) {
 	c.must(early)
 }
 
+// TestAdmittedClone: a clone is stored although the usable size has shrunk since it was admitted, as by a drain.
+func TestAdmittedClone(t *testing.T) {
+	t.Parallel()
+	s := newRig(t, 1, 32<<20).start()
+	defer mustClose(t, s)
+	v, c := mustCreate(t, s, 1, 4096), newClient(t, s)
+	c.must(c.write(1, 1, 0, small(1)))
+	op := &Op{Kind: OpClone, Volume: 1, ID: vol.OpID{Epoch: 1, Seq: 2}, Start: 1024, Count: 1, Source: 1}
+	if !admits(v, op) {
+		t.Fatal("an empty pool admits no clone")
+	}
+	s.usable.Store(-s.slack)
+	c.must(op)
+}
+
 // TestNoSnapshotAtLast: an owner takes no snapshot, and goes back to none, when its log may find no room for that.
 func TestNoSnapshotAtLast(t *testing.T) {
 	t.Parallel()

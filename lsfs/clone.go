@@ -248,7 +248,7 @@ func (v *Volume) AdmitClone(start vol.BlockNo, source vol.ID, sourceStart vol.Bl
 
 // stageClone checks a clone before it is logged: its metadata can be read, no identity gets too many references, and
 // there is room for its pages.
-func (s *Store) stageClone(r format.Record, refuse bool) error {
+func (s *Store) stageClone(r format.Record, admitted, refuse bool) error {
 	s.mu.RLock()
 	c, err := s.cloneOf(r)
 	var pages int64
@@ -265,9 +265,8 @@ func (s *Store) stageClone(r format.Record, refuse bool) error {
 	if err != nil {
 		return err
 	}
-	if add := s.batch.bytes + s.batch.copies*format.PageSize + int64(
-		len(s.batch.fresh))*identityCost + pages*format.PageSize; refuse && pages > 2 ||
-		s.usable.Load()+s.slack < s.charged()+add {
+	add := s.batch.bytes + int64(len(s.batch.fresh))*identityCost + (s.batch.copies+pages)*format.PageSize
+	if refuse && pages > 2 || !admitted && s.usable.Load()+s.slack < s.charged()+add {
 		s.stats.spaceRefused.Add(1)
 		return fmt.Errorf("volume %d: clone of %d blocks: %w", c.v.id, c.count, ErrNoSpace)
 	}

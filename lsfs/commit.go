@@ -135,7 +135,7 @@ func (s *Store) stageRecord(to *aim, op *Op, at []byte, refuse bool) error {
 		return err
 	}
 	if op.Kind == OpClone {
-		return s.stageClone(r, refuse)
+		return s.stageClone(r, op.Admitted, refuse)
 	}
 	return s.require(r)
 }

@@ -89,9 +89,9 @@ type Op struct {
 	// may undo it, together with all later operations.
 	Relaxed bool
 
-	// Admitted: Volume.Admit or AdmitClone has allowed this operation, so it is stored even if the cleaner has given up
-	// since. An OpWrite is stored even beyond the usable size. It may free less than Admit has counted, because another
-	// write has come to share the old blocks.
+	// Admitted: Volume.Admit or AdmitClone has allowed this operation, so it is stored even beyond the usable size, and
+	// if the cleaner has given up since. A write may free less than Admit has counted, because another one has come to
+	// share the old blocks.
 	Admitted bool
 
 	// Sole: this node has the only good copy of the volume. Then an OpWrite, OpUnmap or OpClone whose metadata cannot
