@@ -16,9 +16,6 @@ if [ "$(id -u)" -ne 0 ]; then
 	echo "$0 needs root: it makes a Debian system and a network namespace" >&2
 	exit 1
 fi
-mkdir -p "$dir"
-exec 9>"$dir/lock"
-flock -n 9 || { echo "another run uses $dir" >&2; exit 1; }
 
 # image makes the guest: a root file system with the packages of a host, a kernel, and an initial RAM disk that
 # loads what leads to that disk.
@@ -87,7 +84,6 @@ image() {
 	rm -rf "$root" "$ram"
 	mv "$dir/root.new" "$dir/root.img"
 }
-[ -e "$dir/root.img" ] || image
 
 # settings prints what makes the guest like another system.
 settings() {
@@ -215,9 +211,13 @@ if [ "${GUEST_INSIDE:-}" ]; then
 	run "$1"
 	exit
 fi
-exec 9>&-
+mkdir -p "$dir"
+exec 9>"$dir/lock"
+flock -n 9 || { echo "another run uses $dir" >&2; exit 1; }
+[ -e "$dir/root.img" ] || image
 bad=0
 for system; do
-	GUEST_INSIDE=1 unshare -n "$0" "$twinsan" "$system" || bad=1
+	# Nodes must not inherit the lock: the watcher of a killed node outlives it.
+	GUEST_INSIDE=1 unshare -n "$0" "$twinsan" "$system" 9>&- || bad=1
 done
 exit $bad
