@@ -229,13 +229,29 @@ func TestHaltedRestarts(t *testing.T) {
 	}
 }
 
+// TestNoMoveAtLast: even the move that only marks a block as damaged takes none of the last segments for the log.
+func TestNoMoveAtLast(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		b := newBrimming(t, true)
+		takeFree(b.Store, haltedSegments+1)
+		for b.try(b.note()) {
+		}
+		if err := b.roomToMove(make([]move, 1)); !errors.Is(err, errNoRoom) {
+			t.Errorf("with %d free segments: %v", b.segs.Free(), err)
+		}
+	})
+}
+
 // TestHaltedKeepsMany: the identities that a halted pool has kept are on more pages than it has room for. The scrub
-// ends the halt first, if it lasts, and then the identities, as the cleaner makes room.
+// ends the halt first, if it lasts, and then the identities, as the cleaner makes room. They are more than one
+// comparison lists.
 func TestHaltedKeepsMany(t *testing.T) {
 	oneClient(t)
 	t.Parallel()
 	for _, lasts := range []bool{true, false} {
 		e := newShuffled(t, 32<<20)
+		e.rooms().phases.refs.most = shuffledBlocks / 4
 		e.doubts.low.Store(true)
 		e.client.must(&Op{Kind: OpUnmap, Volume: 1, ID: vol.OpID{Epoch: 1, Seq: e.seq + 1}, Count: shuffledBlocks / 2})
 		e.doubts.low.Store(lasts)

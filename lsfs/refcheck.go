@@ -27,6 +27,7 @@ type refCheck struct {
 	lost   *lostList
 	dead   func(l suspect) // called for each identity that a map names and that does not exist
 	least  uint64          // windowLeast
+	most   int             // wrongMax
 
 	blind   bool // some identities cannot be read
 	cramped bool // there is no room to correct harmless counts, so they are not listed
@@ -96,7 +97,7 @@ func (k *refCheck) prove(ctx context.Context, at uint64) (right bool, err error)
 			if again, err = window(); err == nil {
 				var done corrected
 				done, err = k.correct(ctx, inBoth(wrong, again))
-				if low += done.low; err == nil && (done.changed > 0 || len(done.left) > 0) && wrongMax <= len(wrong) {
+				if low += done.low; err == nil && (done.changed > 0 || len(done.left) > 0) && k.most <= len(wrong) {
 					continue // there may be more in this window
 				}
 			}
@@ -177,7 +178,7 @@ func (k *refCheck) compare(ctx context.Context, r *refPass) (wrong []wrongCount,
 		i = 0
 	}
 	var y yielding
-	for i != lastSlot && (i < end || r.live != nil) && len(wrong) < wrongMax {
+	for i != lastSlot && (i < end || r.live != nil) && len(wrong) < k.most {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}

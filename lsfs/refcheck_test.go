@@ -87,7 +87,7 @@ func TestRefCheckAlone(t *testing.T) {
 	pass := &scrubPass{interval: time.Hour, full: true, failure: c.Failure, live: func() int64 { return 0 }}
 	d := &doubts{}
 	k := &refCheck{core: c, pass: pass, segs: segs, doubts: d, lost: &lostList{}, dead: func(suspect) {},
-		news: news{slog.New(slog.DiscardHandler), func(e Event) { events = append(events, e.Code) }}}
+		news: news{slog.New(slog.DiscardHandler), func(e Event) { events = append(events, e.Code) }}, most: wrongMax}
 	if err := k.references(t.Context()); err != nil {
 		t.Fatal(err)
 	}

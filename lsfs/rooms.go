@@ -72,7 +72,7 @@ func (r *rooms) furnishScrub(s *Store, c *Config) {
 		key: c.Key}
 	b := &p.blocks
 	p.refs = refCheck{core: inside, pass: pass, segs: s.segs, news: news, doubts: &s.doubts, lost: &s.lost,
-		dead: p.repairs.remember, least: windowLeast}
+		dead: p.repairs.remember, least: windowLeast, most: wrongMax}
 	p.commits = commitScrub{core: inside, pass: pass, segs: s.segs, blocks: b}
 	k.phases = map[ScrubPhase]func(context.Context) error{
 		ScrubSuperblocks: p.pages.superblocks,

@@ -64,6 +64,19 @@ func TestSlicedWaitsForRoom(t *testing.T) {
 	}
 }
 
+// TestSlicedTakesReserve: if the cleaner makes no room, a long unmap may take a part of the reserve.
+func TestSlicedTakesReserve(t *testing.T) {
+	oneClient(t)
+	t.Parallel()
+	e := newShuffled(t, 32<<20)
+	e.doubts.low.Store(true)
+	takeFree(e.Store, int32((pageBytes(e.pg.EntryPages())+e.unwritten())/int64(e.segs.Bytes))+moveSegments)
+	e.client.must(&Op{Kind: OpUnmap, Volume: 1, ID: vol.OpID{Epoch: 1, Seq: e.seq + 1}, Count: shuffledBlocks / 2})
+	if e.rest(); !e.refusing() {
+		t.Errorf("%d segments are still free", e.segs.Free())
+	}
+}
+
 // TestSlicedIsRefused: with few frames a long unmap would write its pages again for each slice, more than the pool can
 // make room for. It is refused, and writes go on.
 func TestSlicedIsRefused(t *testing.T) {
