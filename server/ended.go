@@ -17,17 +17,18 @@ func (n *Node) onEnded(peer replication.NodeID, last replication.Incarnation) {
 }
 
 // Watched returns the line that this process sends to its watcher (see Watch). It is empty until the node has a quorum,
-// and always on a witness, which neither grants nor holds leases.
-func (n *Node) Watched() string {
+// and always on a witness, which neither grants nor holds leases. changed is closed when the line may be another one.
+func (n *Node) Watched() (line string, changed <-chan struct{}) {
+	changed = n.cluster.WatchedChanges()
 	w := n.cluster.Watched()
 	if w.Incarnation == 0 || n.id.Role != cluster.RoleData {
-		return ""
+		return "", changed
 	}
-	line, err := json.Marshal(w)
+	text, err := json.Marshal(w)
 	if err != nil {
 		panic("server: " + err.Error())
 	}
-	return string(line) + "\n"
+	return string(text) + "\n", changed
 }
 
 // Watch runs in a child of a node's process. When the parent ends, however it ends, Watch tells the other nodes, so

@@ -42,9 +42,9 @@ func (a daemon) watched(node *server.Node, dir string, logger *slog.Logger) (end
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		for node.Watched() == "" { // the node serves nothing yet, or is a witness
-			select {
-			case <-time.After(100 * time.Millisecond):
+		for line, changed := node.Watched(); line == ""; line, changed = node.Watched() {
+			select { // the node serves nothing yet, or is a witness
+			case <-changed:
 			case <-ctx.Done():
 				return
 			}
@@ -81,17 +81,16 @@ func (a daemon) runWatcher(ctx context.Context, node *server.Node, dir string) e
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- c.Wait() }()
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
 	for told := ""; ; {
-		if now := node.Watched(); now != told {
+		now, changed := node.Watched()
+		if now != told {
 			if _, err := io.WriteString(in, now); err != nil {
 				return errors.Join(err, <-ended)
 			}
 			told = now
 		}
 		select {
-		case <-tick.C:
+		case <-changed:
 		case err := <-ended:
 			return err
 		}

@@ -90,6 +90,16 @@ func (c *Cluster) Watched() Watched {
 	return w
 }
 
+// WatchedChanges returns a channel that is closed when Watched may have changed.
+func (c *Cluster) WatchedChanges() <-chan struct{} {
+	select {
+	case <-c.ready:
+		return c.fsm.watch()
+	default:
+		return c.ready
+	}
+}
+
 // watcher keeps a connection to every other data node, so that a report takes one message.
 type watcher struct {
 	dir   string
