@@ -102,8 +102,8 @@ func TestAdmittedIsStored(t *testing.T) {
 	}
 }
 
-// TestFullCopiesNothing: a full pool admits no write that copies shared metadata, even if it brings no data. It stores
-// one that it has admitted just before.
+// TestFullCopiesNothing: a full pool admits no write that copies shared metadata, even if it brings no data. A write
+// that was admitted before the pool became full is still stored.
 func TestFullCopiesNothing(t *testing.T) {
 	t.Parallel()
 	s := newRig(t, 1, 32<<20).start()

@@ -208,7 +208,11 @@ func (s *Store) runBatch(refuse bool) {
 
 // finish completes the operations of the batch in the order of Append, then calls the hook once.
 func (s *Store) finish() {
-	b := &s.batch
+	b, pages := &s.batch, int64(0)
+	for _, op := range b.ops {
+		pages += op.pages
+	}
+	s.waitingPages.Add(-pages)
 	for i, op := range b.ops {
 		err := op.err
 		if err == nil {
@@ -221,7 +225,6 @@ func (s *Store) finish() {
 			}
 		}
 		b.ops[i] = nil
-		s.waitingPages.Add(-op.pages)
 		op.Done(op, err)
 	}
 	b.ops = b.ops[:0]

@@ -34,12 +34,14 @@ func (r *room) spares(segments int32) bool { return r.beyond(segments) >= 0 }
 // something is wrong with the pool, such as segments that cannot be read.
 func (r *room) refusing() bool { return r.shortage.full.Load() && r.short() }
 
+// gainsNoRoom says whether the cleaner will make no more room: it has given up, or the pool is halted.
+func (r *room) gainsNoRoom() bool { return r.state.doubts.low.Load() || r.refusing() }
+
 // spent says whether the owner of a volume must not admit a change of so many blocks, not even an unmap. A node
 // withdraws if its store refuses an operation that it has given a number.
 func (r *room) spent(blocks uint32) bool {
-	halted := r.state.doubts.low.Load()
-	return halted && r.tight() ||
-		(halted || r.refusing()) && r.beyond(moveSegments) < pageBytes(r.waitingPages.Load()+r.pagesFor(blocks))
+	return r.state.doubts.low.Load() && r.tight() ||
+		r.gainsNoRoom() && r.beyond(moveSegments) < pageBytes(r.waitingPages.Load()+r.pagesFor(blocks))
 }
 
 // bears says whether a long unmap or clone of so many blocks has room without the cleaner, which may fail to make more.
@@ -80,7 +82,7 @@ func (r *room) keepLast(id vol.ID) error {
 
 // roomToSnapshot returns nil if the owner of a volume may admit a snapshot or a rollback.
 func (r *room) roomToSnapshot(id vol.ID) error {
-	if r.exhausted() && (r.refusing() || r.state.doubts.low.Load()) {
+	if r.gainsNoRoom() && r.exhausted() {
 		return r.keepLast(id)
 	}
 	return nil
