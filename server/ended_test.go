@@ -4,8 +4,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/twinsan/twinsan/server/setup"
 )
 
 // TestWatchedChanges: a node says when its watcher has more to learn. A watcher that learns of a new node late cannot
@@ -14,11 +12,7 @@ func TestWatchedChanges(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
 	ca, cb := l.config("a", false), l.config("b", false)
-	tokens, err := setup.Init(t.Context(), ca, setup.InitOptions{Cluster: "lab"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	a := l.open(ca)
+	a, add := l.first(ca)
 	await := func(line string, changed <-chan struct{}, want string) (string, <-chan struct{}) {
 		t.Helper()
 		for ; !strings.Contains(line, want); line, changed = a.Watched() {
@@ -32,8 +26,6 @@ func TestWatchedChanges(t *testing.T) {
 	}
 	line, changed := a.Watched()
 	line, changed = await(line, changed, "incarnation")
-	if err := setup.Join(t.Context(), cb, setup.JoinOptions{Address: ca.Sync.Address, Token: tokens.Data}); err != nil {
-		t.Fatal(err)
-	}
+	add(cb)
 	await(line, changed, cb.Sync.Address)
 }

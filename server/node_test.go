@@ -655,16 +655,25 @@ func (l *lab) pair() (a, b *Node) {
 // join starts a cluster of two nodes.
 func (l *lab) join(ca, cb *config.Config) (a, b *Node) {
 	l.t.Helper()
-	tokens, err := setup.Init(l.t.Context(), ca, setup.InitOptions{Cluster: "lab"})
+	a, add := l.first(ca)
+	add(cb)
+	return a, l.open(cb)
+}
+
+// first starts the first node of a cluster. add joins a data node to it, but does not start that node.
+func (l *lab) first(c *config.Config) (n *Node, add func(*config.Config)) {
+	l.t.Helper()
+	tokens, err := setup.Init(l.t.Context(), c, setup.InitOptions{Cluster: "lab"})
 	if err != nil {
 		l.t.Fatal(err)
 	}
-	a = l.open(ca)
-	if err := setup.Join(l.t.Context(), cb,
-		setup.JoinOptions{Address: ca.Sync.Address, Token: tokens.Data}); err != nil {
-		l.t.Fatal(err)
+	return l.open(c), func(other *config.Config) {
+		l.t.Helper()
+		err := setup.Join(l.t.Context(), other, setup.JoinOptions{Address: c.Sync.Address, Token: tokens.Data})
+		if err != nil {
+			l.t.Fatal(err)
+		}
 	}
-	return a, l.open(cb)
 }
 
 // fill makes volume vm on nodes a and b, which begins with data.

@@ -92,15 +92,9 @@ func TestResetBeforeTheFirstStart(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
 	ca, cb := l.config("a", false), l.config("b", false)
-	tokens, err := setup.Init(t.Context(), ca, setup.InitOptions{Cluster: "lab"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	l.open(ca)
-	if err := setup.Join(t.Context(), cb, setup.JoinOptions{Address: ca.Sync.Address, Token: tokens.Data}); err != nil {
-		t.Fatal(err)
-	}
-	_, err = setup.PlanReset(t.Context(), cb, false)
+	_, add := l.first(ca)
+	add(cb)
+	_, err := setup.PlanReset(t.Context(), cb, false)
 	if !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "never ran") ||
 		!strings.Contains(err.Error(), "twinsan node remove b") || strings.Contains(err.Error(), "volumes end") {
 		t.Errorf("got %v", err)
