@@ -24,6 +24,8 @@ func admits(v *Volume, op *Op) bool {
 		return v.AdmitSnapshot() == nil
 	case OpRollback:
 		return v.AdmitRollback(op.Snapshot) == nil
+	case OpState:
+		return v.AdmitState()
 	}
 	return op.Admitted
 }
@@ -155,6 +157,31 @@ func TestNoSnapshotAtLast(t *testing.T) {
 			t.Errorf("%d admitted with %d free segments", n, b.segs.Free())
 		}
 	})
+}
+
+// TestStateAtLast: an owner admits changes of the ordered state when blocks change no more, but none that its log would
+// have no room for.
+func TestStateAtLast(t *testing.T) {
+	oneClient(t)
+	t.Parallel()
+	for name, halted := range map[string]bool{"full": false, "halted": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := newBrimming(t, halted)
+				long := func() *Op { return &Op{Kind: OpState, Volume: 1, State: make([]byte, 60<<10)} }
+				outlasted := false
+				for free := b.segs.Free(); free > 0; free-- {
+					takeFree(b.Store, free)
+					for range 4 {
+						outlasted = b.burst(1, b.unmap) < b.burst(1, long) || outlasted
+					}
+				}
+				if !outlasted {
+					t.Error("changes of the state end as early as unmaps")
+				}
+			})
+		})
+	}
 }
 
 // TestLongInParts: without room for the pages of a long operation, an owner admits no such clone. It unmaps in parts

@@ -15,6 +15,7 @@ import (
 //	refusing          new data
 //	spent             any change of blocks, before the owner of a volume gives it a number
 //	exhausted         any change of blocks, even with a number; snapshots and rollbacks without one
+//	AdmitState        changes of the ordered state, before they get a number
 //	roomToLog         any commit
 //	roomToCheckpoint  checkpoints that free nothing
 
@@ -88,13 +89,21 @@ func (r *room) roomToSnapshot(id vol.ID) error {
 	return nil
 }
 
+// AdmitState says whether the owner of a volume may give an OpState a number. It does no I/O. Hosts fence each other
+// with such changes, so these go on longest: until one segment is left before roomToLog ends.
+func (v *Volume) AdmitState() bool { return !v.s.gainsNoRoom() || v.s.spares(v.s.logNeeds()+1) }
+
 // roomToLog says whether a batch fits the log's open segment, or the log may take another one.
 func (r *room) roomToLog() bool {
-	segments := int32(1)
+	return batchTarget(r.state.segs) <= r.logLeft.Load() || r.spares(r.logNeeds())
+}
+
+// logNeeds is how many segments must be free for the log to take one.
+func (r *room) logNeeds() int32 {
 	if r.state.doubts.low.Load() {
-		segments += haltedSegments
+		return 1 + haltedSegments
 	}
-	return batchTarget(r.state.segs) <= r.logLeft.Load() || r.spares(segments)
+	return 1
 }
 
 // roomToCheckpoint says whether a checkpoint may be written that the store could do without.

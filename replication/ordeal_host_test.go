@@ -300,6 +300,7 @@ func (h *host) reserve() {
 			values[i] = [][]byte{next}
 		case passing(err), err == ErrStateMoved && len(values[i]) > 1:
 			values[i] = append(values[i], r.Value, next)
+		case err == ErrNoSpace && h.mayLackRoom(c.area):
 		default:
 			h.failf("change of the ordered state of %v: %v", c, err)
 		}

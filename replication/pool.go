@@ -101,6 +101,8 @@ type Copy interface {
 	// they do no I/O.
 	AdmitSnapshot() error
 	AdmitRollback(snapshot vol.ID) error
+	// AdmitState returns true if there is room for a change of the ordered state; it does no I/O.
+	AdmitState() bool
 	// Repair replaces a damaged block by an intact copy from another replica. lsfs.ErrNoSpace: there is
 	// no room to store it, but the next read finds it in memory.
 	Repair(ctx context.Context, block vol.BlockNo, intact dedup.Block) error

@@ -40,6 +40,12 @@ func (s *space) mayUnmap(start vol.BlockNo, count uint32) bool {
 	}))
 }
 
+// mayChangeState returns true if this node's pool can take a change of the ordered state.
+func (s *space) mayChangeState() bool {
+	c := s.copy.Load()
+	return c == nil || s.admit(c.AdmitState())
+}
+
 // hasRoom returns true if there is room for w's new data, and counts a refusal if not.
 func (s *space) hasRoom(w *work) bool {
 	w.op.Admitted = s.fits(w)

@@ -51,6 +51,7 @@ type orderedState struct {
 	of       stateful
 	member   *membership
 	sessions *sessions
+	space    *space
 	works    *workPool
 	peers    *atomic.Pointer[map[NodeID]*peer]
 	doors    *atomic.Bool // see Node.OpenDoors

@@ -342,6 +342,38 @@ func TestAtomic(t *testing.T) {
 	group.Wait()
 }
 
+// fullCopy has no room for changes of the ordered state while full is set.
+type fullCopy struct {
+	Copy
+	full *atomic.Bool
+}
+
+func (c fullCopy) AdmitState() bool { return !c.full.Load() }
+
+// TestNoRoomForState: an owner without room refuses a change of the state, through any node, and goes on serving.
+func TestNoRoomForState(t *testing.T) {
+	b := newBench(t)
+	var full atomic.Bool
+	b.wrap = func(_ NodeID, p Pool) Pool {
+		return wrappedPool{p, func(c Copy) Copy { return fullCopy{c, &full} }}
+	}
+	a, c := b.pair(4 << 20)
+	door := newDoor(t, c)
+	held := door.change(t, []byte("held"))
+	full.Store(true)
+	for _, n := range []*testNode{a, c} {
+		if err := n.do(&Request{Op: OpState, State: held, Data: []byte("taken")}); err != ErrNoSpace {
+			t.Errorf("node %d: a change ends with %v", n.self, err)
+		}
+		r := &Request{Op: OpReadState}
+		if err := n.do(r); err != nil || r.State != held {
+			t.Errorf("node %d: state %v %q, %v", n.self, r.State, r.Value, err)
+		}
+	}
+	full.Store(false)
+	door.change(t, []byte("taken"))
+}
+
 // TestRefusedInPart (C2): the ordered state changes between the parts of a long write, and back. A write ends as
 // refused only if none of its parts took effect.
 func TestRefusedInPart(t *testing.T) {

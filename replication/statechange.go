@@ -24,6 +24,9 @@ func (s *orderedState) change(r *Request) error {
 	if s.known.Load().id != r.State {
 		return cmp.Or(s.member.vouched(h.term), error(ErrStateMoved)) // the value known here may be old
 	}
+	if !s.space.mayChangeState() {
+		return ErrNoSpace
+	}
 	w := s.works.get(stateName + len(r.Data))
 	if w == nil {
 		return ErrBusy

@@ -105,7 +105,7 @@ func newVolume(n *Node, rec Record) *Volume {
 	v.owner.unfinished, v.owner.suspended = map[NodeID]*unfinished{}, map[*link.Link][]*work{}
 	o := &v.state
 	o.site, o.of, o.member, o.sessions = s, v, &v.membership, &v.sessions
-	o.works, o.peers, o.doors, o.send = &n.works, &n.peers, &n.doors, n.Kick
+	o.space, o.works, o.peers, o.doors, o.send = &v.space, &n.works, &n.peers, &n.doors, n.Kick
 	o.known.Store(&stated{})
 	v.size.Store(rec.SizeBytes)
 	v.policy.replicas.Store(&rec.Replicas)

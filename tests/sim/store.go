@@ -432,6 +432,7 @@ func (c *localCopy) AdmitUnmap(vol.BlockNo, uint32) bool   { return true }
 func (c *localCopy) UnmapGrows(vol.BlockNo, uint32) bool   { return false }
 func (c *localCopy) AdmitSnapshot() error                  { return nil }
 func (c *localCopy) AdmitRollback(vol.ID) error            { return nil }
+func (c *localCopy) AdmitState() bool                      { return true }
 func (c *localCopy) Admit(vol.BlockNo, []dedup.Block) bool { return true }
 func (c *localCopy) Grows(vol.BlockNo, []dedup.Block) bool { return false }
 func (c *localCopy) Unreadable(vol.BlockNo, uint32) bool   { return false }
