@@ -16,7 +16,7 @@ import (
 // that gets false reads that metadata (ReadOld), and asks again.
 func (v *Volume) Admit(start vol.BlockNo, blocks []dedup.Block) bool {
 	s := v.s
-	if s.spent(uint32(len(blocks))) {
+	if s.spent(replacing(uint32(len(blocks)))) {
 		return false
 	}
 	add := takenBy(blocks)
@@ -131,7 +131,7 @@ func (v *Volume) UnmapGrows(start vol.BlockNo, count uint32) bool {
 // count as kept, and so do all blocks while the pool frees nothing and has no room to spare.
 func (v *Volume) Kept(start vol.BlockNo, count uint32) bool {
 	s := v.s
-	if s.spent(count) {
+	if s.spent(replacing(count)) {
 		return true
 	}
 	if s.pg.SharedPages() == 0 {

@@ -184,6 +184,42 @@ func TestStateAtLast(t *testing.T) {
 	}
 }
 
+// TestPagesEstimated: no operation changes more pages than admission counts for it, however its old and new identities
+// are scattered.
+func TestPagesEstimated(t *testing.T) {
+	oneClient(t)
+	t.Parallel()
+	const leaf, count = format.WordsPerPage, 256
+	e := newShuffled(t, 32<<20)
+	write := func(start vol.BlockNo, count int, number func() uint64) *Op {
+		return e.client.write(1, 0, start, e.content(count, number))
+	}
+	clone := func(start, from vol.BlockNo, count uint32) *Op {
+		return &Op{Kind: OpClone, Start: start, Count: count, Source: 1, SourceStart: from}
+	}
+	for _, c := range []struct {
+		name string
+		op   *Op
+	}{
+		{"a write of duplicates", write(0, count, e.oldNumber)},
+		{"a write", write(leaf, count, e.newNumber)},
+		{"an unmap", &Op{Kind: OpUnmap, Start: 2 * leaf, Count: count}},
+		{"a clone", clone(3*leaf, 4*leaf, count)},
+		{"a clone of two leaves", clone(6*leaf, 8*leaf, 2*leaf)},
+		{"a write to the first copies of both", write(7*leaf-1, 2, e.newNumber)},
+		{"another clone of them", clone(10*leaf, 8*leaf, 2*leaf)},
+		{"a write to their second copies", write(11*leaf-1, 2, e.newNumber)},
+	} {
+		e.rest()
+		e.seq++
+		c.op.Volume, c.op.ID = 1, vol.OpID{Epoch: 1, Seq: e.seq}
+		e.client.must(c.op)
+		if changed := e.pg.DirtyPages() + e.cut.Left(); c.op.pages < changed {
+			t.Errorf("%s changes %d pages, counted as %d", c.name, changed, c.op.pages)
+		}
+	}
+}
+
 // TestLongInParts: without room for the pages of a long operation, an owner admits no such clone. It unmaps in parts
 // that end with a leaf, until no room is left.
 func TestLongInParts(t *testing.T) {

@@ -235,7 +235,7 @@ func (v *Volume) AdmitClone(start vol.BlockNo, source vol.ID, sourceStart vol.Bl
 		}
 	}
 	full := s.usable.Load() < s.charged()+s.waiting.Load()+pages*format.PageSize+kept
-	full = full || s.spent(2*count) || pages > 2 && s.refusing() || c.sliced() && !s.bears(2*count)
+	full = full || s.spent(replacing(count)) || pages > 2 && s.refusing() || c.sliced() && !s.bears(replacing(count))
 	if full || s.pg.Crowded(v.mapTree, c.start, c.start+c.count, s.parentsLast) {
 		return false
 	}

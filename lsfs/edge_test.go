@@ -52,16 +52,25 @@ func newEdgeOn(t *testing.T, r *rig, blockBytes int, share float64) *edge {
 // share is the part of the usable size that is in use.
 func (e *edge) share() float64 { return float64(e.Room().Live) / float64(e.Room().Usable) }
 
-func (e *edge) queueWrite(at, count int) {
+// content returns so many blocks. Equal numbers give equal blocks.
+func (e *edge) content(count int, number func() uint64) []byte {
 	data := make([]byte, count*dedup.BlockSize)
 	for i := range count {
-		e.blocks++
+		n := number()
 		for k := range e.words {
-			binary.LittleEndian.PutUint64(data[i*dedup.BlockSize+8*k:], e.blocks*uint64(k+1)*0x9e3779b97f4a7c15)
+			binary.LittleEndian.PutUint64(data[i*dedup.BlockSize+8*k:], n*uint64(k+1)*0x9e3779b97f4a7c15)
 		}
 	}
+	return data
+}
+
+// newNumber and oldNumber name a block that was never written, and any that was.
+func (e *edge) newNumber() uint64 { e.blocks++; return e.blocks }
+func (e *edge) oldNumber() uint64 { return 1 + e.rng.Uint64N(e.blocks) }
+
+func (e *edge) queueWrite(at, count int) {
 	e.seq++
-	op := e.client.write(1, e.seq, vol.BlockNo(at), data)
+	op := e.client.write(1, e.seq, vol.BlockNo(at), e.content(count, e.newNumber))
 	e.flying.Add(1)
 	op.Done = func(_ *Op, err error) {
 		if e.failed == nil {

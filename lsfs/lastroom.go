@@ -38,26 +38,26 @@ func (r *room) refusing() bool { return r.shortage.full.Load() && r.short() }
 // gainsNoRoom says whether the cleaner will make no more room: it has given up, or the pool is halted.
 func (r *room) gainsNoRoom() bool { return r.state.doubts.low.Load() || r.refusing() }
 
-// spent says whether the owner of a volume must not admit a change of so many blocks, not even an unmap. A node
+// spent says whether the owner of a volume must not admit a change of so many identities, not even an unmap. A node
 // withdraws if its store refuses an operation that it has given a number.
-func (r *room) spent(blocks uint32) bool {
+func (r *room) spent(identities uint32) bool {
 	return r.state.doubts.low.Load() && r.tight() ||
-		r.gainsNoRoom() && r.beyond(moveSegments) < pageBytes(r.waitingPages.Load()+r.pagesFor(blocks))
+		r.gainsNoRoom() && r.beyond(moveSegments) < pageBytes(r.waitingPages.Load()+r.pagesFor(identities))
 }
 
-// bears says whether a long unmap or clone of so many blocks has room without the cleaner, which may fail to make more.
-func (r *room) bears(blocks uint32) bool {
-	return r.pagesFor(blocks) <= r.roomForPages() && !r.spent(blocks)
+// bears says whether a long unmap or clone has room without the cleaner, which may fail to make more.
+func (r *room) bears(identities uint32) bool {
+	return r.pagesFor(identities) <= r.roomForPages() && !r.spent(identities)
 }
 
 // pagesOfAny is the room that any operation may take. In a full pool it gets some three checkpoints of its own, each
 // with pages of the directory, headers and parity.
 const pagesOfAny = 24
 
-// pagesFor estimates the most pages that checkpoints write for a change of so many blocks. Each old identity may be on
-// a page of its own. If all pages may be dirty at once, each counts once at most.
-func (r *room) pagesFor(blocks uint32) int64 {
-	words := int64(blocks)
+// pagesFor estimates the most pages that checkpoints write for a change of so many identities. Each may be on a page of
+// its own. If all pages may be dirty at once, each counts once at most.
+func (r *room) pagesFor(identities uint32) int64 {
+	words := int64(identities)
 	if r.state.pg.SharedPages() > 0 {
 		words += 2 * format.WordsPerPage // a copy of its first and its last leaf may count all their references
 	}

@@ -126,10 +126,14 @@ func (op *Op) changesBlocks() bool {
 	return op.Kind.fills() || op.Kind.empties() || op.Kind == OpClone
 }
 
-// touched is the number of blocks whose identities the operation may change.
+// touched is the number of identities that the operation may change.
 func (op *Op) touched() uint32 {
-	if op.Kind == OpClone {
-		return 2 * op.Count // those of both ranges
+	if op.Kind.empties() {
+		return op.Count
 	}
-	return op.Count
+	return replacing(op.Count)
 }
+
+// replacing is the number of identities that change when so many blocks are replaced: the old ones lose a reference,
+// and duplicates and cloned blocks gain one.
+func replacing(blocks uint32) uint32 { return 2 * blocks }

@@ -17,6 +17,7 @@ const shuffledBlocks = 96 << 10
 func newShuffled(t *testing.T, metadataBytes int64) *edge {
 	r := newRig(t, 1, 80<<20)
 	r.cfg.MetadataBytes, r.cfg.RootVersion = metadataBytes, format.RootOfFamilies // without patches
+	r.cfg.IndexBytes = 4 << 20                                                    // for all blocks
 	e := newEdgeOn(t, r, 64, 0)
 	for part := range slices.Chunk(e.rng.Perm(shuffledBlocks), 256) {
 		for _, at := range part {

@@ -32,8 +32,7 @@ func (s *Store) take() {
 		if op.Kind == OpClone {
 			work *= 2 // identities of two ranges
 		}
-		// In a shared leaf the identities of all its blocks may change, even if the operation touches only some.
-		changed += min(s.identitiesMost(int64(work)+2*format.WordsPerPage), s.pg.Pages())
+		changed += s.pagesFor(op.touched()) // not op.pages: a snapshot may have been taken since
 		if len(b.ops) > 0 && (op.Kind == OpCopy) != (b.ops[0].Kind == OpCopy) {
 			limit = min(limit, target/2) // a host's write does not wait long for blocks of a resync
 		}
