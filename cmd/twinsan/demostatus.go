@@ -22,7 +22,7 @@ func (f *demoFile) url(node, volume int) string {
 	if node >= len(f.Nodes) || volume >= len(f.Volumes) {
 		return "iscsi://PORTAL/TARGET/LUN"
 	}
-	return fmt.Sprintf("iscsi://%s/%s/%d", f.Nodes[node].Portal, f.Target, f.Volumes[volume].LUN)
+	return fmt.Sprintf("iscsi://%s/%s/%d", f.Nodes[node].Portal, f.Target, urlLUN(f.Volumes[volume].LUN))
 }
 
 // demoPage is the output of "demo up"; its JSON is that of the file.

@@ -412,6 +412,7 @@ func TestParseURL(t *testing.T) {
 		"iscsi://192.0.2.1:860/iqn.x:y/300": {Addr: "192.0.2.1:860", Target: "iqn.x:y", LUN: 300},
 		"iscsi://user%secret@[2001:db8::1]:3260/iqn.x%3ay/2": {Addr: "[2001:db8::1]:3260", Target: "iqn.x:y", LUN: 2,
 			User: "user", Secret: "secret"},
+		"iscsi://192.0.2.1/iqn.x/16640": {Addr: "192.0.2.1:3260", Target: "iqn.x", LUN: 256},
 		"iscsi://[2001:db8::1]/iqn.x/1": {Addr: "[2001:db8::1]:3260", Target: "iqn.x", LUN: 1},
 	} {
 		if got, err := initiator.ParseURL(s); err != nil || got != want {
@@ -419,7 +420,7 @@ func TestParseURL(t *testing.T) {
 		}
 	}
 	for _, s := range []string{"", "http://x/y/0", "iscsi://x", "iscsi://x/y", "iscsi://x//0", "iscsi://x/y/z",
-		"iscsi://x/y/16384", "iscsi://x/y/-1"} {
+		"iscsi://x/y/32768", "iscsi://x/y/-1"} {
 		if got, err := initiator.ParseURL(s); err == nil {
 			t.Errorf("%s: %+v", s, got)
 		}

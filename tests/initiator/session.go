@@ -204,13 +204,13 @@ func ParseURL(s string) (URL, error) {
 	}
 	u.Addr = host
 	target, lun, ok := strings.Cut(path, "/")
-	n, err := strconv.ParseUint(lun, 10, 14)
+	n, err := strconv.ParseUint(lun, 10, 15)
 	if !ok || err != nil {
 		return fail("does not end with a LUN")
 	}
 	if u.Target, err = url.PathUnescape(target); err != nil || u.Target == "" {
 		return fail("has no target name")
 	}
-	u.LUN = uint16(n)
+	u.LUN = uint16(n) &^ 0x4000 // the URLs of libiscsi have the bit of flat space addressing
 	return u, nil
 }

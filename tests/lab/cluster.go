@@ -289,8 +289,11 @@ func (f *File) Node(name string) *FileNode {
 	return &f.Nodes[i]
 }
 
-// URL is the address of a volume through a node.
+// URL is the address of a volume through a node, as libiscsi takes it.
 func (c *Cluster) URL(node string, lun int) string {
+	if lun > 255 {
+		lun |= 0x4000 // flat space addressing
+	}
 	return fmt.Sprintf("iscsi://%s/%s/%d", c.Node(node).Portal, c.Target, lun)
 }
 
