@@ -197,10 +197,10 @@ fuzz:
 e2e-short: bin/twinsan-checked
 	AGAIN='$(AGAIN)' tests/e2e.sh 40m -bin $(CURDIR)/bin/twinsan-checked -test.run '$(RUN)'
 
-## e2e: real processes, kills, full devices, at full length (about an hour); RUN= chooses tests
+## e2e: real processes, kills, full devices, at full length; RUN= chooses tests
 e2e:
 	tests/install.sh e2e
-	$(MAKE) --no-print-directory bin/twinsan
+	$(MAKE) --no-print-directory bin/twinsan bin/twinsan-checked
 	tests/e2e.sh 4h -bin $(CURDIR)/bin/twinsan -test.run '$(RUN)' -rate 0 -rounds $(ROUNDS) -image-mib $(IMAGE_MIB) -absence $(ABSENCE) -conformance . -locks $(LOCKS) -copy-mib $(COPY_MIB) -storm-mib $(STORM_MIB) -changes $(CHANGES)
 
 ## e2e-upgrade: from the version of commit BEFORE to this one, node by node under load, and back

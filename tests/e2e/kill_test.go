@@ -76,7 +76,6 @@ func (r *rig) killAll() {
 // TestPowerLoss is TestKillBoth, or a kill of one node, with devices that lose unflushed writes,
 // except for a random part of them.
 func TestPowerLoss(t *testing.T) {
-	checkedOnly(t)
 	for _, percent := range []string{"0", "50"} {
 		t.Run(percent, func(t *testing.T) { killWith(t, []string{"TWINSAN_VOLATILE=" + percent}, 0, killBoth) })
 	}
@@ -137,14 +136,18 @@ func kill(t *testing.T, limit time.Duration, hurt func(*rig, *lab.Volume, *verif
 	killWith(t, nil, limit, hurt, more...)
 }
 
-// killWith is kill with nodes that have env in their environment.
+// killWith is kill with nodes that have these switches for tests in their environment.
 func killWith(t *testing.T, env []string, limit time.Duration, hurt func(*rig, *lab.Volume, *verified),
 	more ...string) {
 	if limit == 0 {
 		t.Parallel()
 	}
 	scenario(t)
-	r := up(t, lab.Options{DeviceSize: "4G", Volumes: []string{"demo:512M"}, Env: env})
+	o := lab.Options{DeviceSize: "4G", Volumes: []string{"demo:512M"}, Env: env}
+	if env != nil {
+		o.Binary = *checked
+	}
+	r := up(t, o)
 	longest, total := time.Duration(0), int64(0)
 	for round := 1; round <= *rounds; round++ {
 		pause, writes := r.round(round, 32*mib, limit, hurt, more...)

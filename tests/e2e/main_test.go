@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"os"
@@ -18,6 +19,7 @@ import (
 var (
 	root        = flag.String("root", "../..", "root of the source tree")
 	program     = flag.String("bin", "", "twinsan to test (default ROOT/bin/twinsan)")
+	checked     = flag.String("checked", "", "twinsan with the tag invariants (default ROOT/bin/twinsan-checked)")
 	work        = flag.String("work", "", "directory for clusters (default ROOT/bin/e2e)")
 	keep        = flag.Bool("keep", false, "keep the directories of tests that pass")
 	imageMiB    = flag.Int64("image-mib", 64, "size of the directory tree of the disk image")
@@ -44,13 +46,10 @@ var tally struct {
 
 func TestMain(m *testing.M) {
 	flag.Parse()
-	for _, p := range []*string{root, program, work} {
-		switch {
-		case p == program && *p == "":
-			*p = filepath.Join(*root, "bin/twinsan")
-		case p == work && *p == "":
-			*p = filepath.Join(*root, "bin/e2e")
-		}
+	*program = cmp.Or(*program, filepath.Join(*root, "bin/twinsan"))
+	*checked = cmp.Or(*checked, filepath.Join(*root, "bin/twinsan-checked"))
+	*work = cmp.Or(*work, filepath.Join(*root, "bin/e2e"))
+	for _, p := range []*string{root, program, checked, work} {
 		abs, err := filepath.Abs(*p)
 		if err != nil {
 			fmt.Fprintln(os.Stderr, err)
@@ -87,8 +86,9 @@ func scenario(t *testing.T) {
 		switch {
 		case t.Failed():
 			tally.failed++
-			t.Logf("repeat: make bin/twinsan && go test -tags e2e -count 1 -timeout 1h -v ./tests/e2e -run '^%s$' "+
-				"-seed %d -rounds %d -image-mib %d -rate %d -absence %s -changes %d -conformance '%s'",
+			t.Logf("repeat: make bin/twinsan bin/twinsan-checked && go test -tags e2e -count 1 -timeout 1h -v "+
+				"./tests/e2e -run '^%s$' -seed %d -rounds %d -image-mib %d -rate %d -absence %s -changes %d "+
+				"-conformance '%s'",
 				t.Name(), *seedFlag, *rounds, *imageMiB, *rate, *absence, *changeCount, *conformWith)
 		case t.Skipped():
 			tally.skipped++

@@ -14,7 +14,6 @@ import (
 // written with FUA, and leave equal copies.
 func TestMirroredRAM(t *testing.T) {
 	t.Parallel()
-	checkedOnly(t)
 	for _, x := range []struct {
 		name, percent string
 		both          bool
@@ -22,7 +21,7 @@ func TestMirroredRAM(t *testing.T) {
 		t.Run(x.name, func(t *testing.T) {
 			t.Parallel()
 			scenario(t)
-			r := up(t, lab.Options{DeviceSize: "4G", Volumes: []string{"demo:512M"},
+			r := up(t, lab.Options{Binary: *checked, DeviceSize: "4G", Volumes: []string{"demo:512M"},
 				Env: []string{"TWINSAN_VOLATILE=" + x.percent}})
 			_, err := r.c.CLI(r.ctx, "volume", "set", "demo", "--write-policy", "mirrored-ram")
 			r.must(err, "policy")

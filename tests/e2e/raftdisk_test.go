@@ -18,10 +18,8 @@ import (
 // leader or not: the process ends, the other node serves alone, and status and events have the
 // reason. When the disk works again, so does the node.
 func TestRaftDiskFails(t *testing.T) {
-	checkedOnly(t)
-	t.Setenv("TWINSAN_RAFT_FAULT", "1")
 	round := 0
-	kill(t, raftDiskMax, func(r *rig, v *lab.Volume, load *verified) {
+	killWith(t, []string{"TWINSAN_RAFT_FAULT=1"}, raftDiskMax, func(r *rig, v *lab.Volume, load *verified) {
 		round++
 		name := []string{v.Owner, v.Other()}[round%2]
 		fault := filepath.Join(r.c.Node(name).Dir, "raft", "fault")

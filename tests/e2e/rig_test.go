@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -48,8 +49,9 @@ func up(t *testing.T, o lab.Options) *rig {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := os.Stat(*program); err != nil {
-		t.Fatalf("%v\n  build it: make bin/twinsan", err)
+	o.Binary = cmp.Or(o.Binary, *program)
+	if _, err := os.Stat(o.Binary); err != nil {
+		t.Fatalf("%v\n  build it: make bin/twinsan bin/twinsan-checked", err)
 	}
 	h := fnv.New64a()
 	h.Write([]byte(t.Name()))
@@ -57,9 +59,6 @@ func up(t *testing.T, o lab.Options) *rig {
 		rand: rand.New(rand.NewPCG(*seedFlag, h.Sum64()))}
 	if err := clearOld(ctx, r.dir); err != nil {
 		t.Fatal(err)
-	}
-	if o.Binary == "" {
-		o.Binary = *program
 	}
 	o.Dir = filepath.Join(r.dir, "demo")
 	start := time.Now()

@@ -3,11 +3,8 @@
 package e2e
 
 import (
-	"debug/buildinfo"
 	"fmt"
 	"os"
-	"runtime/debug"
-	"slices"
 	"strconv"
 	"testing"
 	"time"
@@ -15,29 +12,16 @@ import (
 	"github.com/twinsan/twinsan/tests/lab"
 )
 
-// checkedOnly skips the test unless the program has the switches for tests.
-func checkedOnly(t *testing.T) {
-	t.Helper()
-	info, err := buildinfo.ReadFile(*program)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !slices.Contains(info.Settings, debug.BuildSetting{Key: "-tags", Value: "invariants"}) {
-		t.Skip("needs a binary with the tag invariants: make bin/twinsan-checked")
-	}
-}
-
 // TestSlowDevice makes the disk of the replica slow, and then that of the owner, under verified
 // load: within a minute it is reported and its node gives its volumes away, the load is as fast as
 // before, and the volumes return when the disk is fast again.
 func TestSlowDevice(t *testing.T) {
-	checkedOnly(t)
 	if *rounds <= 3 {
-		t.Skip("takes five minutes: make e2e RUN=TestSlowDevice with the binary of bin/twinsan-checked, -rounds 4")
+		t.Skip("takes five minutes: make e2e RUN=TestSlowDevice")
 	}
 	t.Setenv("TWINSAN_SLOW", ".slow")
 	scenario(t)
-	r := up(t, lab.Options{DeviceSize: "4G", Volumes: []string{"demo:512M"}})
+	r := up(t, lab.Options{Binary: *checked, DeviceSize: "4G", Volumes: []string{"demo:512M"}})
 	load := r.verify(r.both(r.volume("demo").LUN), 0, 32*mib, "--failover", "--io-timeout", "20", "--iodepth", "8")
 	r.must(r.elapse(load, 45*time.Second), "the usual") // the node has to learn the usual times
 	for _, role := range []string{"replica", "owner"} {

@@ -51,7 +51,7 @@ func (r *rig) serve(node string) *daemon {
 func (r *rig) serveInto(node string, logs *os.File) *daemon {
 	r.Helper()
 	n := r.c.Node(node)
-	d := &daemon{cmd: exec.Command(*program, "serve", "--config", filepath.Join(n.Dir, "twinsan.toml")),
+	d := &daemon{cmd: exec.Command(r.c.Binary, "serve", "--config", filepath.Join(n.Dir, "twinsan.toml")),
 		ended: make(chan struct{})}
 	d.cmd.Stdout, d.cmd.Stderr = logs, logs
 	d.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
@@ -86,10 +86,9 @@ func (r *rig) awaitEnd(node string, d *daemon, limit time.Duration) int {
 // at either portal. The other node goes on, the node with the disk ends, names the disk, and comes
 // back when the disk works.
 func TestStoreFails(t *testing.T) {
-	checkedOnly(t)
 	t.Setenv("TWINSAN_FAULT", ".fault")
 	scenario(t)
-	r := up(t, lab.Options{DeviceSize: "1G", Volumes: []string{"demo:128M"}})
+	r := up(t, lab.Options{Binary: *checked, DeviceSize: "1G", Volumes: []string{"demo:128M"}})
 	nodes := map[string]*daemon{}
 	for _, node := range []string{"a", "b"} {
 		r.cli("device", "add", node, filepath.Join(r.c.Node(node).Dir, "second.img"), "--size", "1G")
@@ -161,10 +160,9 @@ func TestStoreFails(t *testing.T) {
 // TestReadsFail: the owner's disk still takes writes. While all reads of a host meet bad sectors, the node goes on.
 // When nothing can be read any more, it ends. The host gets every block all the time.
 func TestReadsFail(t *testing.T) {
-	checkedOnly(t)
 	t.Setenv("TWINSAN_FAULT", ".fault")
 	scenario(t)
-	r := up(t, lab.Options{DeviceSize: "2G", Volumes: []string{"demo:64M"}})
+	r := up(t, lab.Options{Binary: *checked, DeviceSize: "2G", Volumes: []string{"demo:64M"}})
 	v := r.volume("demo")
 	node, url := v.Owner, r.c.URL(v.Other(), v.LUN)
 	r.demo("stop", node)
@@ -201,11 +199,10 @@ func TestReadsFail(t *testing.T) {
 // it or two. It ends each time with a code that makes the service manager start it again, and works
 // when its disk does.
 func TestFailsAlone(t *testing.T) {
-	checkedOnly(t)
 	t.Setenv("TWINSAN_FAULT", ".fault")
 	t.Setenv("TWINSAN_RAFT_FAULT", "1")
 	scenario(t)
-	r := up(t, lab.Options{DataNodes: 1, DeviceSize: "1G", Volumes: []string{"demo:128M"}})
+	r := up(t, lab.Options{Binary: *checked, DataNodes: 1, DeviceSize: "1G", Volumes: []string{"demo:128M"}})
 	disk, raft := r.c.Node("a").Devices[0]+".fault", filepath.Join(r.c.Node("a").Dir, "raft", "fault")
 	fault := func(path, words string) { r.must(os.WriteFile(path, []byte(words), 0o600), "fault") }
 	well := func() {
