@@ -117,11 +117,14 @@ func large(args []string) error {
 		return errors.Join(err, failed)
 	}
 	line("4 KiB lookup at random", p)
+	mapped, left := y.Stats(), rng.Perm(int(runs)) // each run once: a second unmap would meet a hole
 	if p, err = y.measure(*length, func() int {
-		for range 16 {
-			y.unmap(1, at(rng.Uint64N(runs)), syntheticRun/2)
+		n := min(len(left), 16)
+		for _, run := range left[:n] {
+			y.unmap(1, at(uint64(run)), syntheticRun/2)
 		}
-		return 16
+		left = left[n:]
+		return n
 	}); err != nil {
 		return err
 	}
@@ -145,8 +148,9 @@ func large(args []string) error {
 		time.Since(began).Seconds(), y.longest().Seconds()*1000)
 	fmt.Printf("%d pages for %d GiB; %.1f bytes of page directory for each, %d MiB of directory and segment table, "+
 		"%d MiB of frames, %d MiB resident in all\n",
-		st.Pages, *gib, float64(st.FixedBytes-int64(*tib<<40/format.SegmentMax)*disks.SegmentRAM)/float64(st.Pages),
-		st.FixedBytes>>20, st.MetadataBytes>>20, resident()>>20)
+		mapped.Pages, *gib,
+		float64(mapped.FixedBytes-int64(*tib<<40/format.SegmentMax)*disks.SegmentRAM)/float64(mapped.Pages),
+		mapped.FixedBytes>>20, mapped.MetadataBytes>>20, resident()>>20)
 	if err := y.Close(); err != nil {
 		y = nil
 		return err

@@ -212,12 +212,12 @@ type cost struct {
 	worst     time.Duration
 }
 
-// measure calls f, which does a number of operations, again and again for a while.
+// measure calls f, which does a number of operations, again and again for a while, or until it does none.
 func (y *synthetic) measure(length time.Duration, f func() int) (cost, error) {
 	y.longest()
 	before, cpu, began, n := y.Stats(), processCPU(), time.Now(), 0
-	for time.Since(began) < length {
-		n += f()
+	for did := 1; did > 0 && time.Since(began) < length; n += did {
+		did = f()
 	}
 	if err := y.wait(); err != nil {
 		return cost{}, err
