@@ -323,8 +323,9 @@ func (o *ordeal) awaitRest() {
 	most := int64(4 << 20)
 	for _, p := range o.running() {
 		p.store.StopScrub() // a scheduled one is slow
-		if slices.ContainsFunc(p.store.Devices(), func(d disks.Info) bool { return d.Stuck != "" }) {
-			most += 8 << 20 // a drain tries its unreadable blocks again each minute
+		stuck := slices.ContainsFunc(p.store.Devices(), func(d disks.Info) bool { return d.Stuck != "" })
+		if stuck || len(p.store.Scrub().Lost) > 0 {
+			most += 8 << 20 // a drain, the cleaner and repairs try unreadable blocks again each minute
 		}
 	}
 	rests := func() bool {
