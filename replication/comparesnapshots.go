@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/replication/link"
 	"github.com/twinsan/twinsan/replication/wire"
@@ -65,16 +66,59 @@ func (c *comparison) digests(ctx context.Context, x SnapshotCopy, first, count u
 			continue
 		}
 		rep, err := c.ask(ctx, r.Node, c.epoch, wire.SnapDigests, meta)
+		equal := bytes.Equal(rep.Meta, own)
+		if err == nil && !equal {
+			equal, err = c.equalButForSize(ctx, r.Node, x, first, count, own, rep.Meta)
+		}
 		switch {
-		case errors.Is(err, link.ErrAbsent):
+		case errors.Is(err, link.ErrAbsent), errors.Is(err, lsfs.ErrNoVolume):
 			everywhere = false
 		case err != nil:
 			r.Equal, r.Err = false, err
-		case !bytes.Equal(rep.Meta, own):
+		case !equal:
 			r.Equal, r.Snapshots = false, append(r.Snapshots, x.ID())
 		}
 	}
 	return everywhere
+}
+
+// equalButForSize says whether two copies of a snapshot differ, in a run of chunks, only by holes at the end of the
+// longer one. A volume grows outside its stream, so one node may grow before it takes a snapshot, and another after.
+func (c *comparison) equalButForSize(ctx context.Context, node NodeID, x SnapshotCopy, first, count uint32,
+	own, theirs []byte) (bool, error) {
+	rep, err := c.ask(ctx, node, c.epoch, wire.SnapList, nil)
+	if err != nil {
+		return false, err
+	}
+	list, err := wire.DecodeSnapshots(rep.Data)
+	if err != nil {
+		return false, err
+	}
+	i := slices.IndexFunc(list, func(s wire.SnapshotBody) bool { return vol.ID(s.ID) == x.ID() })
+	if i < 0 {
+		return false, link.ErrAbsent
+	}
+	common := beginning{x, vol.BlockNo(min(x.Blocks(), list[i].Blocks))}
+	asOwn, err := digestsOf(ctx, common, x.Blocks(), first, count)
+	if err != nil {
+		return false, err
+	}
+	asTheirs, err := digestsOf(ctx, common, list[i].Blocks, first, count)
+	return bytes.Equal(asOwn, own) && bytes.Equal(asTheirs, theirs), err
+}
+
+// beginning is the blocks of a snapshot before end, followed by holes.
+type beginning struct {
+	of  SnapshotCopy
+	end vol.BlockNo
+}
+
+func (b beginning) Fingerprints(ctx context.Context, start vol.BlockNo, dst []dedup.Fingerprint) error {
+	clear(dst)
+	if b.end <= start {
+		return nil
+	}
+	return b.of.Fingerprints(ctx, start, dst[:min(len(dst), int(b.end-start))])
 }
 
 // listLooks is how often the lists of snapshots are compared, a second apart, before a difference counts.

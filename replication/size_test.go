@@ -4,11 +4,13 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/vol"
 )
@@ -117,6 +119,53 @@ func (b *bench) grown(size uint64, nodes ...*testNode) {
 		eventually(b.t, "it has grown", func() bool {
 			v := n.Volume(1)
 			return v.localCopy().Blocks() == size/blockSize && v.size.Load() == size
+		})
+	}
+}
+
+// TestSnapshotWhileGrowing: one node grows before it takes a snapshot, and the other after it. A check finds the
+// snapshot equal, whichever is the owner, unless the longer one has data behind the end of the shorter.
+func TestSnapshotWhileGrowing(t *testing.T) {
+	const size, more = 2<<20 + 16*blockSize, 4 << 20
+	for _, c := range []struct {
+		early NodeID
+		stray bool
+	}{{1, false}, {2, false}, {1, true}} {
+		t.Run(fmt.Sprint(c), func(t *testing.T) {
+			t.Parallel()
+			b := newBench(t)
+			owner, replica := b.pair(size)
+			owner.write(t, size-blockSize, pattern(1, blockSize))
+			early := b.nodes[c.early]
+			b.resize(more, c.early)
+			b.grown(more, early)
+			if c.stray {
+				data := pattern(2, blockSize)
+				done := make(chan error, 1)
+				early.pool.Append(&lsfs.Op{Kind: lsfs.OpCopy, Volume: 1, ID: vol.OpID{Epoch: 1, Seq: 1},
+					Start: size / blockSize, Count: 1, Pinned: make([]lsfs.BID, 1),
+					Blocks: []dedup.Block{{Fingerprint: dedup.Fingerprint{1}, Encoding: dedup.Raw, Data: data, Sum: dedup.Sum(data)}},
+					Done:   func(_ *lsfs.Op, err error) { done <- err }})
+				early.pool.Kick()
+				if err := <-done; err != nil {
+					t.Fatal(err)
+				}
+			}
+			if err := owner.Volume(1).TakeSnapshot(t.Context(), 10); err != nil {
+				t.Fatal(err)
+			}
+			b.resize(more)
+			b.grown(more, owner, replica)
+			if owner.pool.Snapshot(10).Blocks() == replica.pool.Snapshot(10).Blocks() {
+				t.Fatal("the snapshots have one size")
+			}
+			result, err := owner.Volume(1).Check(t.Context(), nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if r := result.Replicas[0]; r.Err != nil || slices.Contains(r.Snapshots, 10) != c.stray {
+				t.Errorf("%+v", r)
+			}
 		})
 	}
 }
