@@ -186,10 +186,25 @@ func (v *Volume) grow(c Copy, blocks uint64) error {
 func createCopy(ctx context.Context, pool Pool, rec Record, id ReplicaID, inSync bool) (Copy, error) {
 	blocks := rec.SizeBytes / blockSize
 	if rec.Origin != 0 {
-		c, err := pool.CreateCopyFrom(ctx, rec.Volume, blocks, id, rec.Origin)
+		c, err := copyOfSnapshot(ctx, pool, rec, id)
 		if inSync || !errors.Is(err, lsfs.ErrNoVolume) {
 			return c, err
 		}
 	}
 	return pool.CreateCopy(ctx, rec.Volume, blocks, id)
+}
+
+// copyOfSnapshot creates the local copy from its origin. That is longer than the volume if this node had grown before
+// it took the snapshot (Y7).
+func copyOfSnapshot(ctx context.Context, pool Pool, rec Record, id ReplicaID) (Copy, error) {
+	blocks := rec.SizeBytes / blockSize
+	first := blocks
+	if x := pool.Snapshot(rec.Origin); x != nil {
+		first = max(blocks, x.Blocks())
+	}
+	c, err := pool.CreateCopyFrom(ctx, rec.Volume, first, id, rec.Origin)
+	if err == nil && blocks < first {
+		err = c.Resize(ctx, blocks)
+	}
+	return c, err
 }

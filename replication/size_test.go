@@ -124,7 +124,8 @@ func (b *bench) grown(size uint64, nodes ...*testNode) {
 }
 
 // TestSnapshotWhileGrowing: one node grows before it takes a snapshot, and the other after it. A check finds the
-// snapshot equal, whichever is the owner, unless the longer one has data behind the end of the shorter.
+// snapshot equal, whichever is the owner, unless the longer one has data behind the end of the shorter. A volume that
+// is made of it has the shorter size on both.
 func TestSnapshotWhileGrowing(t *testing.T) {
 	const size, more = 2<<20 + 16*blockSize, 4 << 20
 	for _, c := range []struct {
@@ -165,6 +166,12 @@ func TestSnapshotWhileGrowing(t *testing.T) {
 			}
 			if r := result.Replicas[0]; r.Err != nil || slices.Contains(r.Snapshots, 10) != c.stray {
 				t.Errorf("%+v", r)
+			}
+
+			b.cloneAs(2, size, 10)
+			b.equalAs(2)
+			if got := early.pool.Copy(2).Blocks(); got != size/blockSize {
+				t.Errorf("the clone has %d blocks", got)
 			}
 		})
 	}

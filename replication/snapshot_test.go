@@ -667,22 +667,12 @@ func TestCloneOfSnapshot(t *testing.T) {
 		t.Fatal(err)
 	}
 	a.write(t, 0, pattern(4, 1<<20))
-	clone := func(id vol.ID, size uint64, origin vol.ID) {
-		b.court.mu.Lock()
-		b.court.records[id] = Record{Volume: id, SizeBytes: size, Epoch: 1, Owner: 1, InSync: []NodeID{1},
-			Replicas: []Replica{{Node: 1, ID: ReplicaID{1, byte(id)}}, {Node: 2, ID: ReplicaID{2, byte(id)}}},
-			Dedup:    true, Compress: true,
-			Origin: origin}
-		b.court.tell()
-		b.court.mu.Unlock()
-		b.inSyncAs(id, 1, 2)
-	}
-	clone(20, size, 10)
-	clone(21, size+1<<20, 10)
+	b.cloneAs(20, size, 10)
+	b.cloneAs(21, size+1<<20, 10)
 	if err := c.store.DeleteSnapshot(t.Context(), 10); err != nil { // lost there, say
 		t.Fatal(err)
 	}
-	clone(22, size, 10)
+	b.cloneAs(22, size, 10)
 	for _, n := range []*testNode{a, c} {
 		for _, id := range []vol.ID{20, 21, 22} {
 			if got := n.readFrom(t, id, 0, size); !bytes.Equal(got, base) {
@@ -721,6 +711,18 @@ func TestCloneOfSnapshot(t *testing.T) {
 	eventually(t, "in sync again", func() bool { r := b.recordOf(1); return r.Has(other) })
 	sameSnapshots(t, map[vol.ID]image{10: imageOf(base)}, a, c)
 	b.equal()
+}
+
+// cloneAs makes a volume of a snapshot, and waits until nodes 1 and 2 have it in sync.
+func (b *bench) cloneAs(id vol.ID, size uint64, origin vol.ID) {
+	b.t.Helper()
+	b.court.mu.Lock()
+	b.court.records[id] = Record{Volume: id, SizeBytes: size, Epoch: 1, Owner: 1, InSync: []NodeID{1},
+		Replicas: []Replica{{Node: 1, ID: ReplicaID{1, byte(id)}}, {Node: 2, ID: ReplicaID{2, byte(id)}}},
+		Dedup:    true, Compress: true, Origin: origin}
+	b.court.tell()
+	b.court.mu.Unlock()
+	b.inSyncAs(id, 1, 2)
 }
 
 // TestReconcile: a snapshot that the record does not list is deleted, but only if the record is not older than the
