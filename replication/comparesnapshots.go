@@ -86,11 +86,7 @@ func (c *comparison) digests(ctx context.Context, x SnapshotCopy, first, count u
 // longer one. A volume grows outside its stream, so one node may grow before it takes a snapshot, and another after.
 func (c *comparison) equalButForSize(ctx context.Context, node NodeID, x SnapshotCopy, first, count uint32,
 	own, theirs []byte) (bool, error) {
-	rep, err := c.ask(ctx, node, c.epoch, wire.SnapList, nil)
-	if err != nil {
-		return false, err
-	}
-	list, err := wire.DecodeSnapshots(rep.Data)
+	list, err := listedSnapshots(c.ask(ctx, node, c.epoch, wire.SnapList, nil))
 	if err != nil {
 		return false, err
 	}
@@ -145,11 +141,7 @@ func (c *comparison) listDifference(ctx context.Context, node NodeID) ([]vol.ID,
 		return nil, notOwner(err)
 	}
 	defer c.of.unlockRange(h)
-	rep, err := c.askLocked(ctx, node, wire.SnapList, nil)
-	if err != nil {
-		return nil, err
-	}
-	theirs, err := wire.DecodeSnapshots(rep.Data)
+	theirs, err := listedSnapshots(c.askLocked(ctx, node, wire.SnapList, nil))
 	if err != nil {
 		return nil, err
 	}
@@ -169,4 +161,12 @@ func (c *comparison) listDifference(ctx context.Context, node NodeID) ([]vol.ID,
 		differ = append(differ, id)
 	}
 	return differ, nil
+}
+
+// listedSnapshots decodes the result of a call of SnapList.
+func listedSnapshots(rep link.Reply, err error) ([]wire.SnapshotBody, error) {
+	if err != nil {
+		return nil, err
+	}
+	return wire.DecodeSnapshots(rep.Data)
 }

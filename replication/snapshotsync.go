@@ -120,11 +120,7 @@ func (s *resync) takeStream() (vol.OpID, error) {
 // dropStrangers makes the replica delete the snapshots that the owner does not have (Y7). It returns
 // which of ours the replica has.
 func (s *resync) dropStrangers(ours []SnapshotCopy, within func(vol.OpID) bool) (map[vol.ID]bool, error) {
-	rep, err := s.call(wire.SnapList, nil, nil)
-	if err != nil {
-		return nil, err
-	}
-	theirs, err := wire.DecodeSnapshots(rep.Data)
+	theirs, err := listedSnapshots(s.call(wire.SnapList, nil, nil))
 	if err != nil {
 		return nil, err
 	}

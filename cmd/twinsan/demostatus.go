@@ -22,7 +22,12 @@ func (f *demoFile) url(node, volume int) string {
 	if node >= len(f.Nodes) || volume >= len(f.Volumes) {
 		return "iscsi://PORTAL/TARGET/LUN"
 	}
-	return fmt.Sprintf("iscsi://%s/%s/%d", f.Nodes[node].Portal, f.Target, urlLUN(f.Volumes[volume].LUN))
+	return f.urlAt(f.Nodes[node].Portal, f.Volumes[volume].LUN)
+}
+
+// urlAt returns the iSCSI URL of a LUN at a portal.
+func (f *demoFile) urlAt(portal string, lun uint32) string {
+	return fmt.Sprintf("iscsi://%s/%s/%d", portal, f.Target, urlLUN(lun))
 }
 
 // demoPage is the output of "demo up"; its JSON is that of the file.

@@ -271,7 +271,7 @@ func (t *tour) newVolume(ctx context.Context, name string) (*v1.Volume, error) {
 func (t *tour) volumeURL(m member, v *v1.Volume) string {
 	for _, n := range t.file.Nodes {
 		if n.Name == m.name {
-			return fmt.Sprintf("iscsi://%s/%s/%d", n.Portal, t.file.Target, urlLUN(v.Lun))
+			return t.file.urlAt(n.Portal, v.Lun)
 		}
 	}
 	return ""
