@@ -58,13 +58,13 @@ func (s savedVolumes) Has(snapshot vol.ID) bool {
 }
 
 func (s savedVolumes) Read(ctx context.Context, snapshot, since vol.ID, to backup.Taker) error {
-	x := s.t.route.known.Known().Snapshot(snapshot)
-	parts := s.t.route.serving()
-	if x == nil || parts == nil {
+	state := s.t.route.known.Known()
+	x, base, parts := state.Snapshot(snapshot), state.Snapshot(since), s.t.route.serving()
+	if x == nil || base == nil && since != 0 || parts == nil {
 		return fmt.Errorf("snapshot %d: %w", snapshot, ErrNotReady)
 	}
 	source := s.t.sourceOf(parts, snapshot)
-	return s.t.snapshots.changesHere(ctx, since, x, 0, func(ranges []ChangedRange, _ uint64) error {
+	return s.t.snapshots.changesHere(ctx, base, x, 0, func(ranges []ChangedRange, _ uint64) error {
 		return sendRanges(ctx, source, ranges, func(p ContentPart) error {
 			if p.Zeros > 0 {
 				return to.Zeros(p.Offset, p.Zeros)

@@ -21,15 +21,13 @@ func (sn *Snapshots) Changes(ctx context.Context, spec ChangesSpec,
 	if err != nil {
 		return err
 	}
-	var from vol.ID
+	var from *cluster.Snapshot
 	if spec.From != "" {
-		s := state.SnapshotNamed(v.ID, spec.From)
-		if s == nil {
+		if from = state.SnapshotNamed(v.ID, spec.From); from == nil {
 			return fmt.Errorf("snapshot %s@%s: %w", v.Name, spec.From, ErrNotFound)
 		}
-		from = s.ID
-		if s.State == cluster.SnapshotPending {
-			to = s
+		if from.State == cluster.SnapshotPending {
+			to = from
 		}
 	}
 	if to.State == cluster.SnapshotPending {
@@ -38,7 +36,7 @@ func (sn *Snapshots) Changes(ctx context.Context, spec ChangesSpec,
 	if spec.Offset%4096 != 0 {
 		return fmt.Errorf("%w: offset %d is no multiple of 4 KiB", ErrInvalid, spec.Offset)
 	}
-	if sn.store == nil || sn.store.Snapshot(to.ID) == nil || from != 0 && sn.store.Snapshot(from) == nil {
+	if sn.store == nil || sn.store.Snapshot(to.ID) == nil || from != nil && sn.store.Snapshot(from.ID) == nil {
 		owner := state.Node(v.Record.Owner)
 		if spec.OwnerOnly || owner == nil || owner.ID == sn.cluster.Self() || owner.API == "" {
 			return fmt.Errorf("no node that holds the snapshots can be asked: %w", ErrNotReady)
@@ -48,7 +46,8 @@ func (sn *Snapshots) Changes(ctx context.Context, spec ChangesSpec,
 	return sn.changesHere(ctx, from, to, spec.Offset, send)
 }
 
-func (sn *Snapshots) changesHere(ctx context.Context, from vol.ID, to *cluster.Snapshot, offset uint64,
+// changesHere is Changes on a node that holds the snapshots. from is nil for the whole content.
+func (sn *Snapshots) changesHere(ctx context.Context, from, to *cluster.Snapshot, offset uint64,
 	send func([]ChangedRange, uint64) error) error {
 	found := make([]lsfs.Extent, 0, changesBatch)
 	var ranges []ChangedRange
@@ -58,18 +57,15 @@ func (sn *Snapshots) changesHere(ctx context.Context, from vol.ID, to *cluster.S
 		start := at
 		var err error
 		if at < end {
-			if found, at, err = sn.store.ChangedRanges(ctx, from, to.ID, start, found[:0]); err != nil {
+			if found, at, err = sn.nextRuns(ctx, from, to, start, found); err != nil {
 				return fmt.Errorf("compare snapshots: %w", err)
-			}
-			if at <= start {
-				at = end
 			}
 		}
 		at = min(at, end)
 		for _, e := range found {
-			if !e.Same && start < end {
+			if !e.Same && start < at {
 				ranges = append(ranges, ChangedRange{Offset: uint64(start) * 4096,
-					Length: min(e.Blocks, uint64(end-start)) * 4096, Hole: !e.Mapped})
+					Length: min(e.Blocks, uint64(at-start)) * 4096, Hole: !e.Mapped})
 			}
 			start += vol.BlockNo(e.Blocks)
 		}
@@ -89,4 +85,20 @@ func (sn *Snapshots) changesHere(ctx context.Context, from vol.ID, to *cluster.S
 			return nil
 		}
 	}
+}
+
+// nextRuns compares two snapshots from start on. The runs count up to next.
+//
+// A snapshot has the size in its record, whatever the length of this node's copy (C6). A backup of from has nothing
+// behind that size, so all data there is a change.
+func (sn *Snapshots) nextRuns(ctx context.Context, from, to *cluster.Snapshot, start vol.BlockNo,
+	dst []lsfs.Extent) (runs []lsfs.Extent, next vol.BlockNo, err error) {
+	base, end := vol.ID(0), vol.BlockNo(to.SizeBytes/4096)
+	if from != nil && start < vol.BlockNo(from.SizeBytes/4096) {
+		base, end = from.ID, min(end, vol.BlockNo(from.SizeBytes/4096))
+	}
+	if runs, next, err = sn.store.ChangedRanges(ctx, base, to.ID, start, dst); err == nil && next <= start {
+		return append(runs, lsfs.Extent{Blocks: uint64(end - start), Same: base == 0}), end, nil // the copy has ended
+	}
+	return runs, min(next, end), err
 }

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// snapshotTries is how often a snapshot is tried if it fails because the owner of a volume is changing. Each try
-	// has an id of its own.
+	// snapshotTries is how often a snapshot is tried if it fails because a volume changes its owner or its size. Each
+	// try has an id of its own.
 	snapshotTries = 3
 	// outcomeMax bounds the search for the outcome of a failed snapshot; afterwards the keeper goes on with it.
 	outcomeMax = 10 * time.Second
@@ -65,7 +65,7 @@ func (t *snapshotTaker) take(ctx context.Context, request string, x cluster.Snap
 		}
 		err = t.takeGroup(ctx, state, list)
 		if err == nil {
-			err = t.cluster.SnapshotsTaken(ctx, group)
+			err = t.complete(ctx, group)
 		}
 		if err == nil {
 			return group, nil
@@ -84,6 +84,29 @@ func (t *snapshotTaker) take(ctx context.Context, request string, x cluster.Snap
 		}
 		return 0, fmt.Errorf("snapshot %s was not taken: %w", name, err)
 	}
+}
+
+// complete records a group as ready, when the owners have taken its snapshots.
+func (t *snapshotTaker) complete(ctx context.Context, group vol.ID) error {
+	state, err := newest(ctx, t.cluster)
+	if err != nil {
+		return err
+	}
+	if err := keptSizes(state, state.SnapshotGroup(group)); err != nil {
+		return err
+	}
+	return t.cluster.SnapshotsTaken(ctx, group)
+}
+
+// keptSizes fails if a volume has grown since its snapshot was recorded as pending (C6). The snapshot may then have
+// data behind its recorded size, which clones and backups would leave out. state must be newer than the snapshots.
+func keptSizes(state *cluster.State, group []*cluster.Snapshot) error {
+	for _, s := range group {
+		if v := state.Volume(s.Volume); v != nil && v.Record.SizeBytes != s.SizeBytes {
+			return fmt.Errorf("volume %s grew meanwhile: %w", v.Name, ErrNotReady)
+		}
+	}
+	return nil
 }
 
 // takeGroup has the owners take the snapshots of a group. With more than one, all volumes are frozen first, in the
@@ -143,6 +166,9 @@ func (t *snapshotTaker) findOut(ctx context.Context, group vol.ID, reason string
 		case list[0].State == cluster.SnapshotReady:
 			return true, nil
 		}
+		if err := keptSizes(state, list); err != nil {
+			return false, t.cluster.SnapshotsFailed(ctx, group, err.Error())
+		}
 		all, err := true, error(nil)
 		for _, s := range list {
 			found, e := t.owners.stepAt(ctx, state, SnapshotStep{Act: ActFind, Volume: s.Volume, Snapshot: s.ID})
@@ -153,7 +179,8 @@ func (t *snapshotTaker) findOut(ctx context.Context, group vol.ID, reason string
 		}
 		switch {
 		case err == nil && all:
-			return true, t.cluster.SnapshotsTaken(ctx, group)
+			err = t.complete(ctx, group)
+			return err == nil, err
 		case err == nil:
 			return false, t.cluster.SnapshotsFailed(ctx, group, reason)
 		}

@@ -101,7 +101,8 @@ func (a *saving) head(v *cluster.Volume, s *cluster.Snapshot) backup.Head {
 func (a *saving) begin(ctx context.Context, r *backup.Repository, head backup.Head) (w *backup.Writer, base vol.ID,
 	err error) {
 	var since *backup.Backup
-	if last := a.state.SavedVolume(a.job.Target, a.job.Volume); last != nil && a.volumes.Has(last.Snapshot) {
+	last := a.state.SavedVolume(a.job.Target, a.job.Volume)
+	if last != nil && a.state.Snapshot(last.Snapshot) != nil && a.volumes.Has(last.Snapshot) {
 		b, err := r.Find(ctx, last.Backup)
 		if err != nil {
 			return nil, 0, err
