@@ -181,7 +181,7 @@ func (c *checkpointer) beginCut(pos format.Position, progress uint64) {
 		Dormant:    dormant, Directory: c.content.Directory, Amendments: c.content.Amendments,
 	}
 	c.devices = c.supers.List()
-	c.halted, c.dangling = s.doubts.low.Load(), s.doubts.dangling
+	c.halted, c.dangling = s.doubts.low.Load(), s.doubts.dangling.Load()
 	s.segs.Cut(c.number, c.halted, &r)
 	for _, v := range s.volumes {
 		r.Volumes = append(r.Volumes, v.stored())

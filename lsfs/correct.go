@@ -16,10 +16,14 @@ type wrongCount struct {
 	segment    uint32
 	page       uint32
 	have, want uint32
+	ended      bool // the identity does not exist
 }
 
+// ofIdentity says whether the counter is the references of an identity.
+func (w wrongCount) ofIdentity() bool { return w.bid != 0 && w.page == 0 }
+
 // harmless says whether the count only keeps a block that could go. Its correction can wait.
-func (w wrongCount) harmless() bool { return w.bid != 0 && w.page == 0 && w.want < w.have }
+func (w wrongCount) harmless() bool { return w.ofIdentity() && w.want < w.have }
 
 // corrected is the result of a correction.
 type corrected struct {
@@ -61,9 +65,7 @@ func (s core) awaitRoomToShed(ctx context.Context) bool {
 
 func (s core) runCorrect(wrong []wrongCount, done *corrected) error {
 	var failed error
-	s.mu.RLock()
-	dangling := s.doubts.dangling
-	s.mu.RUnlock()
+	dangling := s.doubts.dangling.Load()
 	before, room := done.changed, s.roomToShed(1) > 0
 	for i, w := range wrong {
 		if i%correctedAtOnce == correctedAtOnce-1 {
@@ -94,10 +96,7 @@ func (s core) runCorrect(wrong []wrongCount, done *corrected) error {
 			done.wrong = append(done.wrong, w)
 		}
 	}
-	s.mu.RLock()
-	dangling = s.doubts.dangling != dangling
-	s.mu.RUnlock()
-	if done.changed == before && !dangling {
+	if done.changed == before && s.doubts.dangling.Load() == dangling {
 		return failed
 	}
 	s.ckpt.wait()
@@ -125,7 +124,7 @@ func (s core) correctOne(w wrongCount) (dead, changed bool, err error) {
 		if missing == 0 {
 			defer s.mu.Unlock()
 			if at == nil && w.have == 0 && w.want > 0 {
-				s.doubts.dangling = true
+				s.doubts.dangling.Store(true)
 				return true, false, nil
 			}
 			if at == nil || format.EntryRefs(at) != w.have {

@@ -10,10 +10,9 @@ type doubts struct {
 	low atomic.Bool
 	// high: some counts may be too high. Their blocks stay taken until the next scrub, which is due at once.
 	high atomic.Bool
-	// dangling: maps may name identities that do not exist. The superblocks have a flag for it, too. Guarded by
-	// Store.mu.
-	dangling bool
+	// dangling: maps may name identities that do not exist. The superblocks have a flag for it, too.
+	dangling atomic.Bool
 }
 
-// dangles says whether a map may name an identity that does not exist. The caller has Store.mu.
-func (d *doubts) dangles() bool { return d.dangling || d.low.Load() }
+// dangles says whether a map may name an identity that does not exist.
+func (d *doubts) dangles() bool { return d.dangling.Load() || d.low.Load() }

@@ -37,6 +37,7 @@ type refCheck struct {
 type refStore interface {
 	entriesAt(i uint64, f func(page []byte, next uint64)) (next uint64, lost uint32, err error)
 	entriesEnd() uint64
+	ended(b BID) bool
 	identityPageCount() uint64
 	identityWindow(low, limit, stride uint64) *slotWindow
 	eachCountedLeaf(ctx context.Context, throttle readThrottle, skip func(leaf uint32) bool,
@@ -89,14 +90,15 @@ func (k *refCheck) prove(ctx context.Context, at uint64) (right bool, err error)
 	for first := true; at < end; first = false {
 		w := k.core.identityWindow(at, windowPages(k.core.identityPageCount(), k.least), 1)
 		k.blind = k.blind || w.unread != nil
-		window := func() ([]wrongCount, error) { return k.window(ctx, w, first) }
-		wrong, err := window()
-		if err == nil && len(wrong) > 0 {
+		d := newDanglers(nil, k.most)
+		wrong, err := k.window(ctx, w, first, d)
+		if err == nil && len(wrong)+len(d.words) > 0 {
 			// Correct only counts that a second look finds wrong, too.
 			var again []wrongCount
-			if again, err = window(); err == nil {
+			d = newDanglers(wrong, k.most)
+			if again, err = k.window(ctx, w, first, d); err == nil {
 				var done corrected
-				done, err = k.correct(ctx, inBoth(wrong, again))
+				done, err = k.correct(ctx, d.separate(inBoth(wrong, again)))
 				if low += done.low; err == nil && (done.changed > 0 || len(done.left) > 0) && k.most <= len(wrong) {
 					continue // there may be more in this window
 				}
@@ -138,9 +140,9 @@ func inBoth(a, b []wrongCount) (both []wrongCount) {
 }
 
 // window counts the references to the identities of a window, and lists the wrong counts. With live it also sums up the
-// live bytes of segments, over all identities.
-func (k *refCheck) window(ctx context.Context, w *slotWindow, live bool) (wrong []wrongCount, err error) {
-	r := newRefPass(w)
+// live bytes of segments, over all identities. Words that name ended identities go to d as well.
+func (k *refCheck) window(ctx context.Context, w *slotWindow, live bool, d *danglers) (wrong []wrongCount, err error) {
+	r, dangling := newRefPass(w), k.doubts.dangling.Load()
 	if live {
 		r.live = make([]uint32, k.segs.Count())
 	}
@@ -148,10 +150,17 @@ func (k *refCheck) window(ctx context.Context, w *slotWindow, live bool) (wrong 
 	count := func(v vol.ID, first uint64, id uint32, leaf []byte) {
 		r.see(id)
 		for i := range format.WordsPerPage {
-			if b := BID(format.Word(leaf, i)); b == unknownBlock {
+			b := BID(format.Word(leaf, i))
+			switch n, ok := r.slots.number(b.slot()); {
+			case b == 0:
+			case b == unknownBlock:
 				k.lost.note(Place{v, vol.BlockNo(first) + vol.BlockNo(i), 1})
-			} else if n, ok := r.slots.number(b.slot()); ok && b != 0 {
-				r.counts.add(n)
+			case ok:
+				if r.counts.add(n); d.outdated(b) {
+					d.add(b)
+				}
+			case dangling && w.spans(b.slot()) && k.core.ended(b): // its page is gone, not newer than the window
+				d.add(b)
 			}
 		}
 	}
@@ -214,7 +223,7 @@ func (k *refCheck) comparePage(r *refPass, first uint64, page []byte) (wrong []w
 			r.live[e.Addr.Segment()] += e.Share()
 		}
 		if want, ok := r.counted(uint64(bid)); ok && (e.Addr == 0 && want != 0 || e.Addr != 0 && e.Refs != want) {
-			w := wrongCount{bid: makeBID(uint64(bid), e.Generation), have: e.Refs, want: want}
+			w := wrongCount{bid: makeBID(uint64(bid), e.Generation), have: e.Refs, want: want, ended: e.Addr == 0}
 			if !k.cramped || !w.harmless() {
 				wrong = append(wrong, w)
 			}
@@ -236,8 +245,9 @@ func (k *refCheck) compareLive(r *refPass) (wrong []wrongCount) {
 
 // correct sets the wrong counters to what the maps say, and reports them.
 func (k *refCheck) correct(ctx context.Context, wrong []wrongCount) (corrected, error) {
+	known := k.doubts.dangling.Load() // then ended identities are no sign of a low count
 	for _, w := range wrong {
-		if w.have < w.want && !k.doubts.low.Swap(true) {
+		if w.have < w.want && !(w.ended && known) && !k.doubts.low.Swap(true) {
 			k.news.event(Event{Code: "refs-low",
 				Text: "a reference count is too low: no space is freed until a scrub has verified all counts",
 				Err:  corruptAt(k.segs, "identity", 0, w.want, w.have, nil)})

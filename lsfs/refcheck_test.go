@@ -33,6 +33,7 @@ func (c *countedStore) entriesAt(i uint64, f func([]byte, uint64)) (uint64, uint
 }
 
 func (c *countedStore) entriesEnd() uint64        { return 4 }
+func (c *countedStore) ended(BID) bool            { return false }
 func (c *countedStore) identityPageCount() uint64 { return 1 }
 
 func (c *countedStore) identityWindow(uint64, uint64, uint64) *slotWindow {

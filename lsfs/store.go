@@ -159,7 +159,7 @@ func (s *Store) assemble(c *Config, present []*disks.Disk, sb *format.Superblock
 	s.shortage.signal = make(signal, 1)
 	s.throttle.init(s.wake)
 	s.doubts.low.Store(sb.Halted)
-	s.doubts.dangling = sb.Dangling
+	s.doubts.dangling.Store(sb.Dangling)
 	for _, p := range c.ScrubFrom.Lost {
 		s.lost.note(p)
 	}

@@ -9,7 +9,7 @@ import (
 // loseIdentities implements gapState.
 func (s *state) loseIdentities(count uint16) (newest uint16) {
 	s.stored.Add(-int64(count))
-	s.doubts.dangling = true
+	s.doubts.dangling.Store(true)
 	return s.newest
 }
 
