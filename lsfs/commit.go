@@ -1,6 +1,7 @@
 package lsfs
 
 import (
+	"errors"
 	"fmt"
 	"time"
 
@@ -19,14 +20,16 @@ func (s *Store) stage(op *Op, refuse bool) error {
 	if err != nil {
 		return err
 	}
-	if refuse && (op.changesBlocks() && s.exhausted() || !s.roomToLog()) {
+	if refuse && !s.roomToLog() {
 		return s.keepLast(op.Volume)
 	}
 	// An operation that was admitted before the cleaner gave up already has its number, and other replicas have it:
 	// it may use the reserve.
 	full, refuse := refuse, refuse && !op.timely
 	n, was := int(op.recordBytes), b.mark(s.bids.allotted)
-	if err = s.stageRecord(&to, op, b.buf[b.end:b.end+n], refuse); err == nil && to.copies > 0 {
+	if full && op.changesBlocks() && s.exhausted() {
+		err = s.keepLast(op.Volume)
+	} else if err = s.stageRecord(&to, op, b.buf[b.end:b.end+n], refuse); err == nil && to.copies > 0 {
 		b.copies += to.copies
 		err = s.stageCopies(op, refuse)
 	}
@@ -41,7 +44,7 @@ func (s *Store) stage(op *Op, refuse bool) error {
 	}
 	if err != nil {
 		s.unstage(&was)
-		if !op.Sole || !unreadable(err) {
+		if !op.Sole || !unreadable(err) && !errors.Is(err, ErrNoSpace) {
 			return err
 		}
 		op.Refused = err

@@ -3,10 +3,12 @@ package lsfs
 import (
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
 	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/lsfs/format"
@@ -130,6 +132,40 @@ func TestFullPoolLasts(t *testing.T) {
 				t.Fatalf("blocks change with %d free segments", b.segs.Free())
 			}
 			b.try(b.note())
+		}
+		mustCheck(t, b.Store)
+	})
+}
+
+// TestFullSole: the only good copy has given numbers to changes for which its pool has no room any more. They keep
+// their numbers and change nothing, and later operations go on.
+func TestFullSole(t *testing.T) {
+	oneClient(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		b := newBrimming(t, false)
+		takeFree(b.Store, cleanSegments-1)
+		content := func() []dedup.Fingerprint {
+			all := make([]dedup.Fingerprint, brimLeaves*format.WordsPerPage)
+			if err := b.Volume(1).Fingerprints(t.Context(), 0, all); err != nil {
+				t.Fatal(err)
+			}
+			return all
+		}
+		before := content()
+		for _, op := range []*Op{b.fresh(), b.duplicate(), {Kind: OpUnmap, Volume: 1, Count: 1},
+			{Kind: OpClone, Volume: 1, Start: 1, Count: 1, Source: 1}} {
+			op.Sole, op.Admitted = true, true
+			if !b.try(op) || !errors.Is(op.Refused, ErrNoSpace) {
+				t.Errorf("an operation of kind %d fails, or is refused for: %v", op.Kind, op.Refused)
+			}
+		}
+		if !b.try(b.note()) {
+			t.Error("no room for the ordered state")
+		}
+		b.restart(true)
+		if at := b.Volume(1).Meta().Durable.Seq; at != b.seq || !slices.Equal(content(), before) {
+			t.Errorf("the volume has changed, or is at operation %d in place of %d", at, b.seq)
 		}
 		mustCheck(t, b.Store)
 	})

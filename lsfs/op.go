@@ -94,9 +94,9 @@ type Op struct {
 	// share the old blocks.
 	Admitted bool
 
-	// Sole: this node has the only good copy of the volume. Then an OpWrite, OpUnmap or OpClone whose metadata cannot
-	// be read does not fail, so that later operations can go on. It takes its sequence number and changes nothing; Done
-	// gets no error, and Refused is the *CorruptError.
+	// Sole: this node has the only good copy of the volume. Then an OpWrite, OpUnmap or OpClone does not fail for
+	// unreadable metadata, nor for lack of room while the log has some, so that later operations can go on. It takes
+	// its sequence number and changes nothing; Done gets no error, and Refused is the *CorruptError or ErrNoSpace.
 	Sole    bool
 	Refused error
 

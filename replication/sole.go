@@ -13,6 +13,8 @@ import (
 // this one is filled again. If no other copy counts, the owner refuses the write, which changes
 // nothing, and goes on serving. The damaged page stays as it is, because a good copy that comes back
 // still has its blocks (mend).
+//
+// The same holds for a write that was admitted, and whose room is gone when its turn comes.
 
 // sole returns true if the owner may refuse operations that it sequences now: no other copy counts, or
 // is about to. Called with mu.
@@ -43,7 +45,7 @@ var errBeyond = errors.New("metadata of the only good copy cannot be read")
 // replica that is being filled may have stored it, so the resync starts over and compares that chunk
 // before the replica counts. Its stream ends before w's range is unlocked: a snapshot of the stream would
 // keep w there (Y7). The lists of missed blocks end: they have the blocks of w, which did not change here
-// and cannot be read. Called with mu.
+// and may be unreadable. Called with mu.
 func (v *Volume) declined(w *work) {
 	w.err = w.op.Refused
 	v.missed.end()
@@ -51,6 +53,11 @@ func (v *Volume) declined(w *work) {
 	for id, s := range v.owner.syncing {
 		s.stray = true
 		v.owner.linkDown(id)
+	}
+	if errors.Is(w.err, lsfs.ErrNoSpace) { // the store has reported that its pool is full
+		w.err = ErrNoSpace
+		v.space.admit(false)
+		return
 	}
 	v.node.cfg.Event(levelError, "write-refused",
 		fmt.Sprintf("volume %d: hosts get MEDIUM ERROR when they write near block %d: %v, and no other node has a "+

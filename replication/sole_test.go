@@ -64,6 +64,50 @@ func TestSole(t *testing.T) {
 	b.equal()
 }
 
+// spentPool refuses the next write of a sole copy when it is armed, as a store whose room is gone.
+type spentPool struct {
+	Pool
+	armed *atomic.Bool
+}
+
+func (p spentPool) Append(op *lsfs.Op) {
+	if !op.Sole || !p.armed.Swap(false) {
+		p.Pool.Append(op)
+		return
+	}
+	p.Pool.Append(&lsfs.Op{Kind: lsfs.OpSnapshot, Volume: op.Volume, ID: op.ID, Done: func(_ *lsfs.Op, err error) {
+		op.Refused = fmt.Errorf("volume %d: %w", op.Volume, lsfs.ErrNoSpace)
+		op.Done(op, err)
+	}})
+}
+
+// TestSoleWithoutRoom: the only good copy has no room for a write that has a number. The host hears that, and is served
+// on. The replica comes in sync without the write.
+func TestSoleWithoutRoom(t *testing.T) {
+	t.Parallel()
+	b, armed := newBench(t), new(atomic.Bool)
+	b.wrap = func(_ NodeID, p Pool) Pool { return spentPool{p, armed} }
+	a, c := b.pair(1 << 20)
+	want := pattern(1, 2*blockSize)
+	a.write(t, 0, want[:blockSize])
+	b.stop(2, c)
+	b.inSync(1)
+	eventually(t, "the write is refused", func() bool { // once the owner knows that it is alone
+		armed.Store(true)
+		return errors.Is(a.do(&Request{Op: OpWrite, Len: blockSize, Data: want[:blockSize]}), ErrNoSpace)
+	})
+	if n, events := a.Refusals(), b.eventsOf(1); n != 1 || strings.Contains(events, "write-refused") {
+		t.Errorf("%d refusals counted; events: %s", n, events)
+	}
+	a.write(t, blockSize, want[blockSize:])
+	b.start(2)
+	b.inSync(1, 2)
+	if !bytes.Equal(a.read(t, 0, len(want)), want) {
+		t.Error("the content has changed")
+	}
+	b.equal()
+}
+
 // TestSoleFills: a replica that is being filled has stored a write that the owner refuses. It does not count before the
 // owner can be compared with it.
 func TestSoleFills(t *testing.T) {
