@@ -52,11 +52,11 @@ func toStatus(err error) error {
 	}
 	for _, row := range table { // first: such an error may wrap the answer of another node, which has a code of its own
 		if errors.Is(err, row.err) {
-			return status.Error(row.code, err.Error())
+			return status.Error(row.code, Text(err))
 		}
 	}
-	if _, ok := status.FromError(err); ok {
-		return err
+	if s, ok := status.FromError(err); ok {
+		return status.Error(s.Code(), Text(err))
 	}
 	return status.Error(codes.Internal, err.Error())
 }

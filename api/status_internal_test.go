@@ -12,20 +12,22 @@ import (
 )
 
 // The judgement of this node counts, and not the code of the answer that it has wrapped: a call that was cancelled
-// because the volume has a new owner may be repeated.
+// because the volume has a new owner may be repeated. People read the text, so it has no words of gRPC.
 func TestToStatus(t *testing.T) {
 	cancelled := status.Error(codes.Canceled, "context canceled")
 	for _, c := range []struct {
 		err  error
-		want codes.Code
+		code codes.Code
+		text string
 	}{
-		{fmt.Errorf("try again: %w (%w)", server.ErrNotReady, cancelled), codes.Unavailable},
-		{fmt.Errorf("node b: %w", status.Error(codes.NotFound, "no volume")), codes.NotFound},
-		{cancelled, codes.Canceled},
-		{errors.New("odd"), codes.Internal},
+		{fmt.Errorf("try again: %w (%w)", server.ErrNotReady, cancelled), codes.Unavailable,
+			"try again: not ready (context canceled)"},
+		{fmt.Errorf("node b: %w", status.Error(codes.NotFound, "no volume")), codes.NotFound, "node b: no volume"},
+		{cancelled, codes.Canceled, "context canceled"},
+		{errors.New("odd"), codes.Internal, "odd"},
 	} {
-		if got := status.Code(toStatus(c.err)); got != c.want {
-			t.Errorf("%v gets %v, want %v", c.err, got, c.want)
+		if got := status.Convert(toStatus(c.err)); got.Code() != c.code || got.Message() != c.text {
+			t.Errorf("%v becomes %v %q, want %v %q", c.err, got.Code(), got.Message(), c.code, c.text)
 		}
 	}
 }

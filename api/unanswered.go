@@ -1,6 +1,7 @@
 package api
 
 import (
+	"errors"
 	"strings"
 
 	"google.golang.org/grpc/status"
@@ -12,12 +13,18 @@ type unanswered struct{ error }
 
 func (u unanswered) Unwrap() error { return u.error }
 
-func (u unanswered) Error() string {
-	s, ok := status.FromError(u.error)
-	if !ok {
-		return u.error.Error()
+func (u unanswered) Error() string { return Reason(Text(u.error)) }
+
+// Text returns the text of an error that may wrap the answer of a node, without gRPC's code in front of that answer.
+func Text(err error) string {
+	var answer interface {
+		error
+		GRPCStatus() *status.Status
 	}
-	return Reason(s.Message())
+	if !errors.As(err, &answer) {
+		return err.Error()
+	}
+	return strings.Replace(err.Error(), answer.Error(), answer.GRPCStatus().Message(), 1)
 }
 
 // Reason returns the message of a failed call without the words that gRPC puts around it.

@@ -58,7 +58,7 @@ func explain(err error) (int, string) {
 		return exitUsage, err.Error()
 	}
 	if s, ok := status.FromError(err); ok && s.Code() != codes.OK {
-		text := answer(err)
+		text := api.Text(err)
 		switch s.Code() {
 		case codes.InvalidArgument:
 			return exitUsage, text
@@ -87,18 +87,6 @@ func explain(err error) (int, string) {
 		return exitFailed, text
 	}
 	return exitFailed, err.Error()
-}
-
-// answer is the text of an error that is or wraps the answer of a node, without the words of gRPC.
-func answer(err error) string {
-	var a interface {
-		error
-		GRPCStatus() *status.Status
-	}
-	if !errors.As(err, &a) {
-		return err.Error()
-	}
-	return strings.Replace(err.Error(), a.Error(), a.GRPCStatus().Message(), 1)
 }
 
 // existing returns the next step after a name was refused because an object has it already. message names the object,

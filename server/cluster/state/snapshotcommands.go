@@ -65,7 +65,7 @@ func (x *TakeSnapshots) apply(e *edit) Result {
 		case v == nil:
 			return r
 		case v.Restoring != 0:
-			return refuse(CodeRefused, "volume %s is being rolled back", v.Name)
+			return refuse(CodeRefused, "volume %s is being rolled back; try again in a moment", v.Name)
 		case v.Incomplete():
 			return v.whole()
 		case !x.Replicated && e.open(v).Code != CodeOK:
