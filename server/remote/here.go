@@ -21,6 +21,8 @@ type Record interface {
 	// ChangeRelation replaces a relation. It fails with replication.ErrConflict if that has changed since it was read.
 	ChangeRelation(ctx context.Context, x *Change) error
 	RemoveRelation(ctx context.Context, r *Relation) error
+	// SnapshotsFailed gives up a group of pending snapshots. It fails with cluster.ErrRefused if they are ready.
+	SnapshotsFailed(ctx context.Context, group vol.ID, reason string) error
 }
 
 // Volumes are the volumes of this cluster. All methods may be repeated, and end with ctx.

@@ -219,13 +219,20 @@ func (m *memory) live(id vol.ID) []byte {
 	return m.content[id]
 }
 
+func (m *memory) SnapshotsFailed(_ context.Context, group vol.ID, reason string) error {
+	do := func() error { return m.apply(&state.SnapshotsFailed{Group: group, Reason: reason}) }
+	m.strays = append(m.strays, func() { _ = do() })
+	return m.faults.call(do)
+}
+
+// Take has two steps. A fault between them leaves the snapshots pending.
 func (m *memory) Take(_ context.Context, name string, volumes []vol.ID) error {
-	do := func() error {
+	var group vol.ID
+	begin := func() error {
 		if err := m.apply(&state.TakeSnapshots{Name: name, Volumes: slices.Sorted(slices.Values(volumes)),
 			Replicated: true}); err != nil {
 			return err
 		}
-		var group vol.ID
 		for _, id := range volumes {
 			s := m.state().SnapshotNamed(id, name)
 			m.mu.Lock()
@@ -233,10 +240,14 @@ func (m *memory) Take(_ context.Context, name string, volumes []vol.ID) error {
 			m.mu.Unlock()
 			m.moments[m.state().ContentOf(s)] = bytes.TrimRight(m.taken[s.ID], "\x00")
 		}
-		return m.apply(&state.SnapshotsTaken{Group: group})
+		return nil
 	}
-	m.strays = append(m.strays, func() { _ = do() })
-	return m.faults.call(do)
+	end := func() error { return m.apply(&state.SnapshotsTaken{Group: group}) }
+	m.strays = append(m.strays, func() { _, _ = begin(), end() })
+	if err := m.faults.call(begin); err != nil {
+		return err
+	}
+	return m.faults.call(end)
 }
 
 func (m *memory) Has(_ context.Context, s *cluster.Snapshot) (has bool, err error) {

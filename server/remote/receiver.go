@@ -330,12 +330,17 @@ func (rc *Receiver) Complete(ctx context.Context, id uuid.UUID, turn uint64) (*S
 		return nil, err
 	}
 	name := r.Next.Name
-	if snapshotsOf(state, r, name) != nil {
-		if turn, err = rc.dropEarly(ctx, id, arrived); err != nil {
+	if early := state.SnapshotNamed(r.Members[0].Volume, name); early != nil {
+		if turn, err = rc.dropEarly(ctx, id, early, arrived); err != nil {
 			return nil, err
 		}
 	}
 	if err := rc.Volumes.Take(ctx, name, volumesOf(r)); err != nil {
+		// A later call may have dropped the snapshots, or have taken them first.
+		if now, unknown := rc.Record.Sync(ctx); unknown == nil && now.Relation(id) != nil &&
+			now.Relation(id).Turn != turn {
+			return nil, ErrOvertaken
+		}
 		return nil, err
 	}
 	state, r, err = rc.change(ctx, id, func(state *State, r *Relation) (*Change, error) {
@@ -368,8 +373,15 @@ func (rc *Receiver) Complete(ctx context.Context, id uuid.UUID, turn uint64) (*S
 
 // dropEarly drops snapshots with the name of the moment that has arrived. An earlier call has begun them, perhaps while
 // the copies had other content. It returns the next turn, so that no step of the present one takes effect meanwhile.
-func (rc *Receiver) dropEarly(ctx context.Context, id uuid.UUID, arrived func(*State, *Relation) error) (
-	turn uint64, err error) {
+func (rc *Receiver) dropEarly(ctx context.Context, id uuid.UUID, early *cluster.Snapshot,
+	arrived func(*State, *Relation) error) (turn uint64, err error) {
+	// The leader would end pending ones after half a minute. During a switch, no host can use the volumes that long.
+	if early.State == cluster.SnapshotPending {
+		err := rc.Record.SnapshotsFailed(ctx, early.Group, "the call that began it was interrupted; it is taken anew")
+		if err != nil && !errors.Is(err, cluster.ErrRefused) {
+			return 0, err
+		}
+	}
 	var moment cluster.Point
 	_, r, err := rc.change(ctx, id, func(state *State, r *Relation) (*Change, error) {
 		if err := arrived(state, r); err != nil {

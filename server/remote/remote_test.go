@@ -377,6 +377,22 @@ func TestEarlySnapshot(t *testing.T) {
 	p.same()
 }
 
+// An interrupted attempt has left its snapshots pending. The next one does not wait for the cluster to give them up.
+func TestPendingSnapshot(t *testing.T) {
+	p := newPair(t, 2)
+	p.run(0)
+	p.write(0, 1, 1, 1)
+	sender := p.sender(0)
+	sender.Other = early{sender.Other, func(name string) {
+		p.sides[1].must(&state.TakeSnapshots{Name: name, Volumes: volumesOf(p.relation(1)), Replicated: true})
+	}}
+	if err := sender.Run(t.Context(), p.id); err != nil {
+		t.Fatal(err)
+	}
+	p.check()
+	p.same()
+}
+
 // An administrator who cannot end a switch learns how to use the volumes nevertheless.
 func TestStayAlone(t *testing.T) {
 	p := newPair(t, 2)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -146,6 +147,11 @@ func TestSnapshotLife(t *testing.T) {
 		return &TakeSnapshots{Name: name, Volumes: v}
 	}
 	b.refused(CodeExists, take("s1", v1))
+	pending := vol.ID(b.ok(take("p", v1)).ID)
+	if r := b.do(take("p", v1)); r.Code != CodeExists || !strings.Contains(r.Text, "may still fail") {
+		t.Errorf("the name of a pending snapshot: %+v", r)
+	}
+	b.ok(&SnapshotsFailed{Group: pending})
 	b.refused(CodeInvalid, take("S", v1))
 	b.refused(CodeInvalid, take("s2"))
 	b.refused(CodeInvalid, take("s2", v1, v1))

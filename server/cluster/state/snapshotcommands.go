@@ -73,7 +73,7 @@ func (x *TakeSnapshots) apply(e *edit) Result {
 		case x.Replicated && s.RelationOf(id) == nil:
 			return refuse(CodeNotFound, "volume %s is not replicated any more", v.Name)
 		case s.SnapshotNamed(id, x.Name) != nil:
-			return refuse(CodeExists, "there is a snapshot %s@%s already", v.Name, x.Name)
+			return s.SnapshotNamed(id, x.Name).exists(v)
 		case x.Scheduled && s.Schedule(id) == nil:
 			return refuse(CodeNotFound, "volume %s has no schedule", v.Name)
 		}
@@ -99,6 +99,15 @@ func (x *TakeSnapshots) apply(e *edit) Result {
 		}
 	}
 	return Result{ID: uint64(first)}
+}
+
+// exists refuses the name of a snapshot of v. Nobody may conclude that a pending one was taken.
+func (s *Snapshot) exists(v *Volume) Result {
+	if s.State == SnapshotPending {
+		return refuse(CodeExists, "snapshot %s@%s is being taken, which may still fail\n  see whether it "+
+			"becomes ready: twinsan snapshot list %[1]s", v.Name, s.Name)
+	}
+	return refuse(CodeExists, "there is a snapshot %s@%s already", v.Name, s.Name)
 }
 
 func (e *edit) setSchedule(x *Schedule) {
