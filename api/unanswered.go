@@ -2,6 +2,7 @@ package api
 
 import (
 	"errors"
+	"strconv"
 	"strings"
 
 	"google.golang.org/grpc/status"
@@ -29,8 +30,13 @@ func Text(err error) string {
 
 // Reason returns the message of a failed call without the words that gRPC puts around it.
 func Reason(message string) string {
-	if _, reason, ok := strings.Cut(message, `desc = "transport: `); ok {
-		return strings.TrimSuffix(strings.TrimPrefix(reason, "Error while dialing: "), `"`)
+	before, rest, _ := strings.Cut(message, "connection error: desc = ")
+	quoted, err := strconv.QuotedPrefix(rest)
+	if err != nil {
+		return message
 	}
-	return message
+	reason, _ := strconv.Unquote(quoted) // QuotedPrefix has checked it
+	reason = strings.TrimPrefix(strings.TrimPrefix(reason, "transport: "), "Error while dialing: ")
+	reason = strings.ReplaceAll(reason, "\n", "; ") // a line for each address that was tried
+	return before + reason + rest[len(quoted):]
 }

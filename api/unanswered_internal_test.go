@@ -27,6 +27,10 @@ func TestAnswered(t *testing.T) {
 		{codes.Unavailable, `connection error: desc = "transport: authentication handshake failed: the fingerprint ` +
 			`belongs to another cluster"`, "the other cluster does not answer: authentication handshake failed: the " +
 			"fingerprint belongs to another cluster", nil},
+		{codes.Unavailable, `connection error: desc = "transport: Error while dialing: a: refused\nb: refused"`,
+			"the other cluster does not answer: a: refused; b: refused", nil},
+		{codes.Unavailable, `node b: connection error: desc = "error reading server preface: EOF", try again`,
+			"the other cluster does not answer: node b: error reading server preface: EOF, try again", nil},
 	} {
 		err := answered(status.Error(x.code, x.message))
 		if err.Error() != x.want || x.kind != nil && !errors.Is(err, x.kind) {

@@ -29,25 +29,18 @@ type Snapshots struct {
 
 // snapshotOf describes a recorded snapshot.
 func (sn *Snapshots) snapshotOf(state *cluster.State, s *cluster.Snapshot) Snapshot {
-	x := Snapshot{ID: s.ID, Name: s.Name, State: SnapshotReady, Created: s.Created, Size: s.SizeBytes,
-		Scheduled: s.Scheduled, Replicated: s.Replicated, Locked: s.LockedUntil}
+	x := Snapshot{ID: s.ID, Name: s.Name, Volume: state.VolumeName(s.Volume), State: SnapshotReady, Created: s.Created,
+		Size: s.SizeBytes, Scheduled: s.Scheduled, Replicated: s.Replicated, Locked: s.LockedUntil}
 	if s.State == cluster.SnapshotPending {
 		x.State = SnapshotPending
 	}
-	name := func(id vol.ID) string {
-		if v := state.Volume(id); v != nil {
-			return v.Name
-		}
-		return fmt.Sprintf("volume %d", id)
-	}
-	x.Volume = name(s.Volume)
 	if sn.store != nil {
 		if c := sn.store.Snapshot(s.ID); c != nil {
 			x.Mapped = c.MappedBlocks() * 4096
 		}
 	}
 	for _, y := range state.SnapshotGroup(s.Group) {
-		x.Group = append(x.Group, name(y.Volume))
+		x.Group = append(x.Group, state.VolumeName(y.Volume))
 	}
 	for _, v := range state.Volumes {
 		if !v.Record.Deleted && v.Record.Origin == s.ID {

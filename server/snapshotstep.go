@@ -61,7 +61,8 @@ func (o *snapshotOwners) SnapshotStep(ctx context.Context, step SnapshotStep) (f
 	}
 	switch {
 	case errors.Is(err, replication.ErrNotOwner), errors.Is(err, replication.ErrBusy):
-		return false, fmt.Errorf("volume %d is changing its owner: %w (%w)", step.Volume, ErrNotReady, err)
+		return false, fmt.Errorf("volume %s is changing its owner: %w (%w)",
+			o.route.cluster.State().VolumeName(step.Volume), ErrNotReady, err)
 	case errors.Is(err, replication.ErrNoSnapshot):
 		return false, fmt.Errorf("%w: %w", ErrNotFound, err)
 	}

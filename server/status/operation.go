@@ -52,13 +52,9 @@ var operationStates = map[cluster.OperationState]OperationState{
 
 func OperationOf(state *cluster.State, o *cluster.Operation) Operation {
 	x := Operation{ID: o.ID, Kind: OperationAddReplica, State: operationStates[o.State], To: state.NodeName(o.To),
-		Started: o.Started, Ended: o.Ended, Text: o.Text,
-		Volume: fmt.Sprintf("volume %d", o.Volume)}
+		Started: o.Started, Ended: o.Ended, Text: o.Text, Volume: state.VolumeName(o.Volume)}
 	if o.Kind == cluster.OperationMove {
 		x.Kind, x.From = OperationMoveReplica, state.NodeName(o.From)
-	}
-	if v := state.Volume(o.Volume); v != nil {
-		x.Volume = v.Name
 	}
 	if o.Kind == cluster.OperationBackup || o.Kind == cluster.OperationRestore {
 		backupOperation(state, o, &x)

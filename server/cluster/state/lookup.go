@@ -77,6 +77,14 @@ func (s *State) Volume(id vol.ID) *Volume {
 	return s.Volumes[i]
 }
 
+// VolumeName returns the name of a volume for messages; also of one that is gone.
+func (s *State) VolumeName(id vol.ID) string {
+	if v := s.Volume(id); v != nil {
+		return v.Name
+	}
+	return fmt.Sprintf("volume %d", id)
+}
+
 // VolumeNamed returns a volume by its name or UUID, or nil. Deleted ones are not found.
 func (s *State) VolumeNamed(name string) *Volume {
 	id, err := uuid.Parse(name)
