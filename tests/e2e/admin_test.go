@@ -27,6 +27,14 @@ type admin struct {
 	names     int
 }
 
+// admin returns an administrator who asks nodes a and b.
+func (r *rig) admin(name string, past *moments) *admin {
+	own, c := *r, *r.c // the test changes its cluster meanwhile
+	own.c = &c
+	return &admin{r: &own, rand: rand.New(rand.NewPCG(r.rand.Uint64(), 0)), past: past, name: name,
+		here: []string{c.Nodes[0].API, c.Nodes[1].API}}
+}
+
 // fresh returns a name that was not used before.
 func (a *admin) fresh() string {
 	a.names++
@@ -50,11 +58,25 @@ func (a *admin) do(args ...string) error {
 	return err
 }
 
-// insist repeats a command until it is done.
-func (a *admin) insist(args ...string) {
-	if err := lab.Until(a.r.ctx, 2*time.Minute, func() error { return a.do(args...) }); err != nil {
+// persist repeats try until it succeeds.
+func (a *admin) persist(try func() error) {
+	if a.r.Failed() {
+		return
+	}
+	if err := lab.Until(a.r.ctx, 2*time.Minute, try); err != nil {
 		a.r.Error(err)
 	}
+}
+
+// insist repeats a command until it is done.
+func (a *admin) insist(args ...string) {
+	a.persist(func() error {
+		err := a.do(args...)
+		if err != nil {
+			a.r.say("%v", err)
+		}
+		return err
+	})
 }
 
 // dropVolume and dropSnapshot tidy up. What is left after a failure does no harm.
@@ -64,18 +86,21 @@ func (a *admin) dropVolume(name string) {
 
 func (a *admin) dropSnapshot(name string) { _ = a.do("snapshot", "delete", "demo@"+name, "--yes") }
 
+// imageFile has the content that look has exported last.
+func (a *admin) imageFile() string { return filepath.Join(a.r.dir, a.name+".img") }
+
 // look exports a volume or snapshot. The test fails unless demo had that content after step since, or later.
 func (a *admin) look(apis []string, what string, since int) error {
-	file := filepath.Join(a.r.dir, a.name+".img")
-	if _, err := a.at(apis, "volume", "export", what, file, "--force"); err != nil {
+	if _, err := a.at(apis, "volume", "export", what, a.imageFile(), "--force"); err != nil {
 		return err
 	}
-	image, err := os.ReadFile(file)
+	image, err := os.ReadFile(a.imageFile())
 	if err != nil {
 		return err
 	}
 	if err := a.past.check(image, since); err != nil {
-		a.r.Errorf("%s %s: %s: %v", time.Now().Format("15:04:05.000"), a.name, what, err)
+		a.r.say("%s: %s: %v", a.name, what, err)
+		a.r.Fail()
 	}
 	return nil
 }
@@ -170,15 +195,13 @@ func (a *admin) use(h *host) {
 
 // send repeats a command until it is done. A node may not know the new size yet.
 func (a *admin) send(h *host, cdb, out []byte) {
-	if err := lab.Until(a.r.ctx, 2*time.Minute, func() error {
+	a.persist(func() error {
 		res, _, err := h.do(a.r.ctx, cdb, out, 0)
 		if err == nil && !res.OK() {
 			err = fmt.Errorf("command %#x: %s", cdb[0], res)
 		}
 		return err
-	}); err != nil {
-		a.r.Error(err)
-	}
+	})
 }
 
 // rollBack takes a snapshot, goes on for a while, and returns to it.

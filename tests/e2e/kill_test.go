@@ -61,14 +61,16 @@ func killBoth(r *rig, v *lab.Volume, load *verified) {
 }
 
 // killAll kills all data nodes at one moment.
-func (r *rig) killAll() {
+func (r *rig) killAll() { r.killAtOnce(r.c.Nodes) }
+
+func (r *rig) killAtOnce(nodes []lab.FileNode) {
 	r.Helper()
-	for _, n := range r.c.Nodes {
+	for _, n := range nodes {
 		if err := syscall.Kill(n.PID, syscall.SIGKILL); err != nil && !errors.Is(err, syscall.ESRCH) {
 			r.Fatal(err)
 		}
 	}
-	for _, n := range r.c.Nodes {
+	for _, n := range nodes {
 		r.must(lab.Until(r.ctx, 30*time.Second, func() error { return gone(n.PID) }), "end of node %s", n.Name)
 	}
 }

@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"cmp"
 	"fmt"
 	"path/filepath"
 	"testing"
@@ -11,10 +12,10 @@ import (
 	"github.com/twinsan/twinsan/tests/lab"
 )
 
-// other starts a second cluster of one node, which ends with the first.
+// other starts a second cluster, which ends with the first. It has one node unless o asks for more.
 func (r *rig) other(o lab.Options) *rig {
 	r.Helper()
-	o.Binary, o.Dir, o.DataNodes = *program, filepath.Join(r.dir, "other"), 1
+	o.Binary, o.Dir, o.DataNodes = cmp.Or(o.Binary, *program), filepath.Join(r.dir, "other"), max(o.DataNodes, 1)
 	c, err := lab.Up(r.ctx, o)
 	r.must(err, "the second cluster")
 	far := *r
@@ -38,8 +39,13 @@ func (r *rig) knows(far *rig, name string) {
 		Fingerprint string `json:"ca_fingerprint"`
 	}
 	r.must(far.c.JSON(r.ctx, &made, "token", "create", "for-"+name, "--role", "operator"), "token")
-	r.cli("remote", "add", name, fmt.Sprintf("127.0.0.1:%d", far.c.BasePort+300), "--token", made.Token, "--fingerprint",
-		made.Fingerprint)
+	args := []string{"remote", "add", name, "--token", made.Token, "--fingerprint", made.Fingerprint}
+	for i, n := range far.c.Nodes {
+		if n.Portal != "" {
+			args = append(args, fmt.Sprintf("127.0.0.1:%d", far.c.BasePort+300+i))
+		}
+	}
+	r.cli(args...)
 }
 
 // TestSecondSite replicates a volume under load to another cluster whose node dies in the middle, loses the first
