@@ -45,10 +45,15 @@ func ofNode(err error) error {
 	return err
 }
 
-// toStatus gives err the code that clients act on; the text stays whole.
+// toStatus gives err the code that clients act on, and a text for people.
 func toStatus(err error) error {
 	if err == nil {
 		return nil
+	}
+	// Clients would take this for a refusal of their own certificate.
+	if status.Code(err) == codes.Unavailable && RefusedCertificate(err.Error()) {
+		return status.Error(codes.Unavailable, "another node does not accept this one: that node is starting, or "+
+			"this one is no member any more")
 	}
 	for _, row := range table { // first: such an error may wrap the answer of another node, which has a code of its own
 		if errors.Is(err, row.err) {

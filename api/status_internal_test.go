@@ -24,6 +24,8 @@ func TestToStatus(t *testing.T) {
 			"try again: not ready (context canceled)"},
 		{fmt.Errorf("node b: %w", status.Error(codes.NotFound, "no volume")), codes.NotFound, "node b: no volume"},
 		{cancelled, codes.Canceled, "context canceled"},
+		{ofNode(status.Error(codes.Unavailable, "remote error: tls: bad certificate")), codes.Unavailable,
+			"another node does not accept this one: that node is starting, or this one is no member any more"},
 		{errors.New("odd"), codes.Internal, "odd"},
 	} {
 		if got := status.Convert(toStatus(c.err)); got.Code() != c.code || got.Message() != c.text {

@@ -40,3 +40,10 @@ func Reason(message string) string {
 	reason = strings.ReplaceAll(reason, "\n", "; ") // a line for each address that was tried
 	return before + reason + rest[len(quoted):]
 }
+
+// RefusedCertificate returns whether a connection failed because the node refused the certificate. gRPC passes the
+// alert of TLS on as text only.
+func RefusedCertificate(message string) bool {
+	_, alert, ok := strings.Cut(message, "remote error: tls: ")
+	return ok && strings.Contains(alert, "certificate")
+}

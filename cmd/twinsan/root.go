@@ -67,10 +67,9 @@ func explain(err error) (int, string) {
 		case codes.AlreadyExists:
 			return exitFailed, text + existing(text)
 		case codes.Unavailable:
-			if refusedCertificate(s.Message()) {
+			if api.RefusedCertificate(s.Message()) {
 				return exitFailed, "the node refuses this certificate: it was withdrawn, has expired, or is of " +
-					"another " +
-					"cluster\n" +
+					"another cluster\n" +
 					"  make a new one, on a data node: twinsan cluster admin-cert --name NAME --out DIR"
 			}
 			return exitFailed, api.Reason(text) +

@@ -173,10 +173,3 @@ the command lists them.`,
 		},
 	}
 }
-
-// refusedCertificate returns whether a connection failed because the node refused the certificate. gRPC passes the
-// alert of TLS on as text only.
-func refusedCertificate(message string) bool {
-	_, alert, ok := strings.Cut(message, "remote error: tls: ")
-	return ok && strings.Contains(alert, "certificate")
-}
