@@ -62,7 +62,7 @@ func poolProblems(n *Member) []Problem {
 	switch {
 	case !p.RefusedAt.IsZero() && time.Since(p.RefusedAt) < RefusedLately:
 		add(Degraded, "writes-refused",
-			fmt.Sprintf("node %s refuses writes for want of space, %d so far: a pool is full", n.Name, p.Refused),
+			fmt.Sprintf("node %s has refused writes for want of space, %d so far: a pool was full", n.Name, p.Refused),
 			"hosts whose writes were refused may have stopped using the volume", more+"; then look at the hosts")
 	case p.Overdrawn:
 		remedy := fmt.Sprintf("add a disk: twinsan device add %s DISK", n.Name)
