@@ -45,6 +45,7 @@ type scrubber struct {
 	asked   bool      // a pass shall begin now
 	running bool
 	ended   bool
+	passed  bool // a pass has finished since the start of the store
 	cancel  context.CancelFunc
 	begun   time.Time // start of the pass, or of the part that this process does
 	begunAt float64   // progress at that time
@@ -119,7 +120,7 @@ func (k *scrubber) status(lost []Place) ScrubStatus {
 
 // due returns the time at which the next pass begins. The caller has k.mu.
 func (k *scrubber) due() time.Time {
-	if k.state.Phase != ScrubIdle || k.doubts.high.Load() {
+	if k.state.Phase != ScrubIdle || k.doubts.high.Load() || k.doubts.low.Load() && !k.passed {
 		return k.now()
 	}
 	next := k.state.Last.Started.Add(k.interval)
@@ -207,6 +208,7 @@ func (k *scrubber) run(ctx context.Context) error {
 	r.Finished = k.now()
 	k.state.Last, k.state.Phase, k.state.Next, k.done = *r, ScrubIdle, 0, 1
 	last := *r
+	k.passed = true
 	k.mu.Unlock()
 	if last.Damaged > 0 || last.Counters > 0 {
 		k.news.event(Event{Code: "scrub",

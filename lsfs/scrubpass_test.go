@@ -89,6 +89,27 @@ func TestScrubWhileHalted(t *testing.T) {
 	})
 }
 
+// A store that frees no space counts at once after a start, however young its last pass is. It waits only after a pass
+// of its own that has not helped.
+func TestScrubDueWhileHalted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		before := time.Now()
+		time.Sleep(time.Minute)
+		k := bareScrubber()
+		k.interval, k.state.Last = 24*time.Hour, ScrubResult{Started: before, Finished: before}
+		k.doubts.low.Store(true)
+		if wait := time.Until(k.status(nil).NextPass); wait != 0 {
+			t.Errorf("the first pass is due in %v", wait)
+		}
+		if err := k.run(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if wait := time.Until(k.status(nil).NextPass); wait != scrubAgain {
+			t.Errorf("the second pass is due in %v", wait)
+		}
+	})
+}
+
 // TestRetryDuringPass: lost blocks are looked for each minute, while a pass runs too.
 func TestRetryDuringPass(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
