@@ -268,7 +268,7 @@ func (s *Store) stageClone(r format.Record, admitted, refuse bool) error {
 	add := s.batch.bytes + int64(len(s.batch.fresh))*identityCost + (s.batch.copies+pages)*format.PageSize
 	if refuse && pages > 2 || !admitted && s.usable.Load()+s.slack < s.charged()+add {
 		s.stats.spaceRefused.Add(1)
-		return fmt.Errorf("volume %d: clone of %d blocks: %w", c.v.id, c.count, ErrNoSpace)
+		return fmt.Errorf("volume %d: clone of %d blocks: %w", c.v.id, c.count, s.room.noSpace())
 	}
 	for done := uint64(0); done < c.count; {
 		a, b := c.slice(done)

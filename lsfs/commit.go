@@ -152,7 +152,7 @@ func (s *Store) stageRoom(to *aim, op *Op, was *mark, refuse bool) error {
 	over := !op.Admitted && s.usable.Load()+s.slack < s.charged()+add
 	if refuse && grow > 0 || over && !s.fits(to.volume, op, add, own) {
 		s.stats.spaceRefused.Add(1)
-		return fmt.Errorf("volume %d: %d bytes of new data: %w", op.Volume, grow, ErrNoSpace)
+		return fmt.Errorf("volume %d: %d bytes of new data: %w", op.Volume, grow, s.room.noSpace())
 	}
 	return nil
 }
@@ -175,7 +175,7 @@ func (s *Store) unstage(was *mark) {
 func (s *Store) stageCopies(op *Op, refuse bool) error {
 	if refuse && !op.Kind.empties() {
 		s.stats.spaceRefused.Add(1)
-		return fmt.Errorf("volume %d: a copy of shared metadata: %w", op.Volume, ErrNoSpace)
+		return fmt.Errorf("volume %d: a copy of shared metadata: %w", op.Volume, s.room.noSpace())
 	}
 	return nil
 }

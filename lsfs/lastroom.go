@@ -74,11 +74,19 @@ func (r *room) exhausted() bool { return !r.spares(reserveSegments / 2) }
 // keepLast is the error of a change to a volume that is refused for the sake of checkpoints.
 func (r *room) keepLast(id vol.ID) error {
 	r.stats.spaceRefused.Add(1)
-	why := "the cleaner finds nothing to free, so the pool needs another disk"
 	if r.state.doubts.low.Load() {
-		why = "the pool frees nothing until a scrub has ended"
+		return fmt.Errorf("volume %d: %w", id, r.noSpace())
 	}
-	return fmt.Errorf("volume %d: %s: %w", id, why, ErrNoSpace)
+	return fmt.Errorf("volume %d: the cleaner finds nothing to free, so the pool needs another disk: %w", id,
+		ErrNoSpace)
+}
+
+// noSpace returns ErrNoSpace. If the pool is halted it says so: deleting data would not help.
+func (r *room) noSpace() error {
+	if r.state.doubts.low.Load() {
+		return fmt.Errorf("the pool frees nothing until a scrub has ended: %w", ErrNoSpace)
+	}
+	return ErrNoSpace
 }
 
 // roomToSnapshot returns nil if the owner of a volume may admit a snapshot or a rollback.

@@ -774,7 +774,7 @@ func TestHaltedWhileFull(t *testing.T) {
 	for seq < 1000 && err == nil {
 		write()
 	}
-	if !errors.Is(err, ErrNoSpace) {
+	if !errors.Is(err, ErrNoSpace) || !strings.Contains(err.Error(), "until a scrub has ended") {
 		t.Fatalf("after %d writes: %v", seq, err)
 	}
 	_, was := s.ckpt.numbers()
