@@ -1,6 +1,7 @@
 package lsfs
 
 import (
+	"fmt"
 	"sync"
 	"time"
 )
@@ -256,10 +257,27 @@ func (c *cleaner) cleanAhead() {
 
 // full records whether the pool is full, that is, whether the cleaner finds nothing to free.
 func (c *cleaner) full(full bool) {
-	if c.store.setFull(full) && full {
-		c.news.Warn("the pool is full: the cleaner finds no space to free")
-		c.news.event(Event{Code: "no-space", Text: "the pool is full: writes of new data fail"})
+	if !c.store.setFull(full) || !full {
+		return
 	}
+	text := "the pool is full: writes of new data fail"
+	if n := c.badSegments(); n > 0 {
+		text += fmt.Sprintf(". Damaged blocks keep %d segments in use until another node supplies them: "+
+			"bring all nodes up", n)
+		c.badFound.raise()
+	}
+	c.news.Warn("the pool is full: the cleaner finds no space to free")
+	c.news.event(Event{Code: "no-space", Text: text})
+}
+
+// badSegments counts the segments that damage keeps in use.
+func (c *cleaner) badSegments() (count int) {
+	for n := range c.segs.Scan() {
+		if keptByDamage(c.segs, n) {
+			count++
+		}
+	}
+	return count
 }
 
 // victim chooses the next segment to clean: see victims.next.

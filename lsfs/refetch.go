@@ -16,8 +16,8 @@ import (
 // refetcher empties bad segments, by fetching their blocks from other replicas. A segment is bad if its device was
 // given up, or if the cleaner cannot move all of its data. The refetcher reads only metadata here: the identities say
 // which blocks these are, the maps where they are. It reports no block as lost.
-// A segment of a leaving device gets attempts until it is empty. Any other segment gets one, and then waits for a
-// scrub.
+// A segment gets attempts until it is empty while its device leaves, or while operations wait for room. Otherwise the
+// next attempt follows much later: the other nodes may have been away, but mostly they lack the block.
 type refetcher struct {
 	repairer
 	store   refetchStore
@@ -34,8 +34,9 @@ type refetcher struct {
 	// the bound grows with the pool.
 	setBytes int
 
-	tried   map[uint32]bool // bad segments that have had an attempt
-	fetched int64           // blocks of this attempt
+	tried   map[uint32]bool // bad segments that have had an attempt lately
+	fetched int64           // blocks of the last attempt
+	took    time.Duration   // of the last attempt
 }
 
 // refetchStore is what emptying bad segments needs of the store.
@@ -44,6 +45,7 @@ type refetchStore interface {
 	peekEntries(low, end uint64, use func(first uint64, page []byte)) error
 	rewriteMetadata(in func(segment uint32) bool) error
 	checkpoint() error
+	short() bool
 	health
 }
 
@@ -52,14 +54,22 @@ const (
 	// at least refetchIdle times as long as the attempt took.
 	refetchSoon, refetchLate = 2 * time.Second, time.Minute
 	refetchIdle              = 9
+	// All bad segments get another attempt after refetchAgain, and after refetchShare times as long as the last one
+	// took.
+	refetchAgain, refetchShare = time.Hour, 100
 )
 
 // loop empties bad segments until end is called.
 func (k *refetcher) loop() {
+	again := time.NewTimer(refetchAgain)
+	defer again.Stop()
 	for {
 		k.attempts(k.life)
 		select {
 		case <-k.found:
+		case <-again.C:
+			clear(k.tried)
+			again.Reset(max(refetchAgain, refetchShare*k.took))
 		case <-k.life.Done():
 			return
 		}
@@ -77,8 +87,12 @@ func (k *refetcher) attempts(ctx context.Context) {
 		began := time.Now()
 		k.fetched = 0
 		err := k.empty(ctx, k.due())
+		k.took = time.Since(began)
 		if ctx.Err() != nil || k.store.Failure() != nil {
 			return
+		}
+		if errors.Is(err, errNoRoom) {
+			clear(k.tried) // it has not reached all segments
 		}
 		if err != nil {
 			k.news.Warn("fetching unreadable blocks from other nodes pauses", "err", err)
@@ -86,23 +100,23 @@ func (k *refetcher) attempts(ctx context.Context) {
 		if k.fetched > 0 {
 			k.news.event(Event{Code: "block-repaired", Text: fmt.Sprintf(
 				"%d blocks that could not be read were replaced by intact copies, in %v", k.fetched,
-				time.Since(began).Round(time.Millisecond))})
+				k.took.Round(time.Millisecond))})
 			pause, least = refetchSoon, refetchSoon
 			continue
 		}
 		k.tellStuck(err == nil)
 		least = min(2*least, refetchLate)
-		pause = max(least, refetchIdle*time.Since(began))
+		pause = max(least, refetchIdle*k.took)
 	}
 }
 
 // due lists the bad segments that are in use and get another attempt.
 func (k *refetcher) due() (list []uint32) {
-	tried := map[uint32]bool{}
+	tried, short := map[uint32]bool{}, k.store.short()
 	for n, seg := range k.segs.Scan() {
 		switch {
 		case !seg.Bad() || seg.Used() == 0:
-		case k.tried[n] && !k.segs.DiskOf(n).Leaving():
+		case k.tried[n] && !short && !k.segs.DiskOf(n).Leaving():
 			tried[n] = true
 		default:
 			list = append(list, n)

@@ -3,6 +3,7 @@ package lsfs
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -217,5 +218,145 @@ func TestRefetchForCleaner(t *testing.T) {
 			t.Errorf("%+v", d)
 		}
 		mustRead(t, s.Volume(1), rotRoom, noiseAt)
+	})
+}
+
+// TestRefetchAgain: the other node is away when the cleaner meets a damaged block. The block is repaired after its
+// return, without a scrub.
+func TestRefetchAgain(t *testing.T) {
+	oneClient(t)
+	synctest.Test(t, func(t *testing.T) {
+		_, s := newSpoilt(t, nil, theBlock)
+		defer mustClose(t, s)
+		s.rooms().cleaner.empty(addrOf(t, s, 100).Segment(), toClean)
+		time.Sleep(refetchAgain * 3 / 2)
+		s.setBlockDonor(noiseByPlace)
+		time.Sleep(refetchAgain)
+		if n := s.Stats().Repairs; n != 1 {
+			t.Errorf("%d blocks are repaired", n)
+		}
+	})
+}
+
+// A pinned pool has so many blocks, and one in pinnedApart is damaged.
+const pinnedBlocks, pinnedApart = 8000, 16
+
+// newPinned returns a pool in which all segments of blocks are bad, and have had their attempt while the other node was
+// away. That node is back now.
+func newPinned(t *testing.T) (*rig, *Store) {
+	r := newRig(t, 1, 96<<20)
+	r.format(1 << 20)
+	r.cfg.ScrubInterval = -1
+	s := r.start()
+	poured(t, s, pinnedBlocks)
+	if err := errors.Join(core{s}.turnTheLog(), s.checkpoint(), s.checkpoint()); err != nil {
+		t.Fatal(err)
+	}
+	var spoilt []uint32
+	for no := vol.BlockNo(0); no < pinnedBlocks; no += pinnedApart {
+		_, off := s.segs.Locate(addrOf(t, s, no))
+		r.disks["disk0"].FlipBit(off, 3)
+		spoilt = append(spoilt, addrOf(t, s, no).Segment())
+	}
+	for _, n := range slices.Compact(spoilt) {
+		s.rooms().cleaner.empty(n, toClean)
+	}
+	time.Sleep(5 * refetchLate)
+	s.setBlockDonor(byPlaceOnly(func(_ vol.ID, no uint64) []byte { return noise(no) }))
+	return r, s
+}
+
+func mustUnpin(t *testing.T, s *Store) {
+	t.Helper()
+	time.Sleep(3 * refetchLate)
+	if n := s.Stats().Repairs; n != pinnedBlocks/pinnedApart || s.short() {
+		t.Fatalf("%d blocks are repaired: %+v", n, core{s}.levels())
+	}
+	mustHold(t, s.Volume(1), 0, pinnedBlocks, noise)
+}
+
+// TestRefetchInLastRoom: a pool with bad segments runs out of room, even for moves. Repairs go on in small steps, each
+// of which makes room for more.
+func TestRefetchInLastRoom(t *testing.T) {
+	oneClient(t)
+	synctest.Test(t, func(t *testing.T) {
+		_, s := newPinned(t)
+		defer mustClose(t, s)
+		for s.fitsMoves(1, dedup.BlockSize) {
+			takeFree(s, s.segs.Free()-1)
+		}
+		mustUnpin(t, s)
+	})
+}
+
+// TestRefetchAfterNoRoom: repairs leave the last segments to checkpoints, and go on when the pool gets a disk.
+func TestRefetchAfterNoRoom(t *testing.T) {
+	oneClient(t)
+	synctest.Test(t, func(t *testing.T) {
+		r, s := newPinned(t)
+		defer mustClose(t, s)
+		takeFree(s, repairSegments-2) // the rests of two open segments count as room
+		time.Sleep(refetchLate)
+		if n := s.Stats().Repairs; n > 0 {
+			t.Errorf("%d blocks are repaired: %+v", n, core{s}.levels())
+		}
+		if _, err := s.AddDevice(t.Context(), r.addDisk(2, 48<<20), disks.NewDisk{}); err != nil {
+			t.Fatal(err)
+		}
+		mustUnpin(t, s)
+	})
+}
+
+// TestRefetchEndsShortage: a disk has damage all over, and the other node is away. The cleaner uses up all room for
+// moves out of segments that it cannot free. Soon after the other node is back, the pool has its room again.
+func TestRefetchEndsShortage(t *testing.T) {
+	oneClient(t)
+	eachSeed(t, 3, func(t *testing.T, seed uint64) {
+		synctest.Test(t, func(t *testing.T) {
+			var told heard
+			r, rng := newRig(t, seed, 96<<20), testRand(seed)
+			r.format(1 << 20)
+			r.cfg.ScrubInterval, r.cfg.Event = -1, told.hear
+			s := r.start()
+			defer mustClose(t, s)
+			numbers := make([]uint64, s.Room().Usable*9/10/dedup.BlockSize) // of the blocks' contents
+			for i := range numbers {
+				numbers[i] = uint64(i)
+			}
+			content := func(block uint64) []byte { return noise(numbers[block]) }
+			v, c := poured(t, s, len(numbers))
+			overwrite := func() error {
+				block, number := rng.IntN(len(numbers)), rng.Uint64()
+				err := c.do(c.write(1, v.Meta().Durable.Seq+1, vol.BlockNo(block), noise(number)))
+				if err == nil {
+					numbers[block] = number
+				}
+				return err
+			}
+			for range 2 {
+				rotSome(s, r, rng)
+			}
+			var err error
+			for i := 0; i < len(numbers) && err == nil; i++ {
+				err = overwrite()
+			}
+			synctest.Wait()
+			if events := told.of("no-space"); !errors.Is(err, ErrNoSpace) || len(events) == 0 ||
+				!strings.Contains(events[0], "Damaged blocks") {
+				t.Fatalf("without the other node: %v, %q", err, events)
+			}
+			time.Sleep(5 * refetchLate)
+			s.setBlockDonor(byPlaceOnly(func(_ vol.ID, block uint64) []byte { return content(block) }))
+			time.Sleep(3 * refetchLate)
+			if n := s.rooms().cleaner.badSegments(); n > 0 {
+				t.Errorf("%d segments are still bad", n)
+			}
+			if err := overwrite(); err != nil {
+				t.Fatalf("with the other node: %v", err)
+			}
+			mustScrub(t, s)
+			mustHold(t, v, 0, len(numbers), content)
+			mustCheck(t, s)
+		})
 	})
 }

@@ -95,7 +95,7 @@ func (k *repairer) storeAll(list []repair) {
 }
 
 // store stores the copies of a list with one commit. A block whose identity cannot be read makes that commit fail, so
-// store then tries each half.
+// store then tries each half. It does the same without room for all: a few repairs may free a segment.
 func (k *repairer) store(list []*repair) {
 	copies, bytes := make([]intactCopy, len(list)), 0
 	for i, r := range list {
@@ -105,10 +105,12 @@ func (k *repairer) store(list []*repair) {
 	// Else repairs use up the free segments, and only hosts are throttled for it.
 	time.Sleep(k.core.flashDebt(int64(bytes)) + min(k.core.cleanerDebt(int64(bytes)), cleanTick))
 	err := k.core.replaceDamaged(copies...)
-	if half := len(list) / 2; half > 0 && errors.As(err, new(*CorruptError)) {
+	if half := len(list) / 2; half > 0 && (errors.As(err, new(*CorruptError)) || errors.Is(err, errNoRoom)) {
 		k.store(list[:half])
-		k.store(list[half:])
-		return
+		if err, list = list[half-1].err, list[half:]; !errors.Is(err, errNoRoom) {
+			k.store(list)
+			return
+		}
 	}
 	for _, r := range list {
 		r.err = err

@@ -143,6 +143,7 @@ func (r *room) span() int32 {
 //	operations    reserve
 //	sheds, trims  roomToShed: deleting makes garbage, and the cleaner needs room to clean that
 //	moves         fitsMoves: as many blocks move as there is room for, and the rest of the segment stays for now
+//	repairs       fitsRepairs, in bad segments: moves out of these take room, and only repairs give it back
 //	the cleaner   roomToClean
 //	checkpoints   no limit
 //
@@ -199,9 +200,9 @@ const (
 	// leaf, a leaf that is shed, or the moves of one task.
 	pieceMost = max(movesPerTask, format.WordsPerPage)
 	// cleanSegments are what other writers take while a segment is cleaned: the log, the streams, and the small parts
-	// of checkpoints. Moves stop at moveSegments, which leaves enough to clean a segment that holds pages. Other
-	// work stops at tightSegments.
-	cleanSegments, moveSegments, tightSegments = 3, 5, 6
+	// of checkpoints. Moves stop at moveSegments, which leaves enough to clean a segment that holds pages. Repairs
+	// that free segments stop at repairSegments, and other work at tightSegments.
+	cleanSegments, repairSegments, moveSegments, tightSegments = 3, 4, 5, 6
 	// tightRounds is how many checkpoints it takes to free a segment after its last live byte is gone.
 	tightRounds = 2
 )
@@ -214,9 +215,16 @@ func (r *room) tight() bool { return r.beyond(tightSegments) < r.pieceBytes() }
 func (r *room) roomForPages() int64 { return r.beyond(tightSegments) * 8 / 9 / format.PageSize }
 
 // fitsMoves says whether there is room to write so many bytes, and for the pages that change when so many blocks move.
-func (r *room) fitsMoves(blocks, bytes int) bool {
+func (r *room) fitsMoves(blocks, bytes int) bool { return r.fitsBeside(moveSegments, blocks, bytes) }
+
+// fitsRepairs is fitsMoves for intact copies of blocks that keep segments in use.
+func (r *room) fitsRepairs(blocks, bytes int) bool {
+	return r.fitsBeside(repairSegments, blocks, bytes)
+}
+
+func (r *room) fitsBeside(segments int64, blocks, bytes int) bool {
 	return pageBytes(min(int64(blocks), r.state.pg.Pages()))+int64(bytes)+r.unwritten()+
-		moveSegments*int64(r.state.segs.Bytes) <= r.writable()
+		segments*int64(r.state.segs.Bytes) <= r.writable()
 }
 
 // opening is the room that the next moves to a stream take: none if the rest of its open segment suffices for the write
