@@ -289,14 +289,22 @@ func TestRefetchInLastRoom(t *testing.T) {
 	})
 }
 
-// TestRefetchAfterNoRoom: repairs leave the last segments to checkpoints, and go on when the pool gets a disk.
+// neverShort is a store whose shortages are over when the refetcher asks.
+type neverShort struct{ refetchStore }
+
+func (neverShort) short() bool { return false }
+
+// TestRefetchAfterNoRoom: repairs leave the last segments to checkpoints, and go on when the pool gets a disk. An
+// attempt without room does not count, so they do not wait for the next hour.
 func TestRefetchAfterNoRoom(t *testing.T) {
 	oneClient(t)
 	synctest.Test(t, func(t *testing.T) {
 		r, s := newPinned(t)
 		defer mustClose(t, s)
+		synctest.Wait()
+		s.rooms().refetcher.store = neverShort{core{s}}
 		takeFree(s, repairSegments-2) // the rests of two open segments count as room
-		time.Sleep(refetchLate)
+		time.Sleep(refetchAgain)
 		if n := s.Stats().Repairs; n > 0 {
 			t.Errorf("%d blocks are repaired: %+v", n, core{s}.levels())
 		}
