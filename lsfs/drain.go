@@ -50,11 +50,12 @@ func (d *drainer) leaving(yield func(m *disks.Disk, lost bool) bool) {
 	}
 }
 
-// tell marks all drains as stuck while the pool is halted or full, and clears the mark afterwards.
+// tell marks all drains as stuck while the pool is halted or full, and clears the mark afterwards. A halt also keeps a
+// lost device in the list after its repair; until then the repairs report on that device.
 func (d *drainer) tell() {
-	why := ""
+	why, halted := "", d.doubts.low.Load()
 	switch {
-	case d.doubts.low.Load():
+	case halted:
 		why = "no data moves until a scrub has verified the reference counts: twinsan scrub start --full-speed. " +
 			"If it cannot, because metadata is lost, give the node a new pool: twinsan store rebuild"
 	case d.core.refusing():
@@ -64,7 +65,7 @@ func (d *drainer) tell() {
 	}
 	d.why = why
 	for m, lost := range d.leaving {
-		if !lost {
+		if !lost || halted && d.segs.Missing() == 0 {
 			d.disks.Stuck(m, why)
 		}
 	}

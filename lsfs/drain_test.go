@@ -62,3 +62,38 @@ func TestDrainOfHaltedPool(t *testing.T) {
 		waitDrained(t, s, id)
 	})
 }
+
+// TestLostInHaltedPool: with unverified reference counts a lost device stays after its repair. It reports that it needs
+// a scrub, and leaves after one.
+func TestLostInHaltedPool(t *testing.T) {
+	oneClient(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newTiers(t, 32<<20, 32<<20)
+		r.cfg.ScrubInterval = -1
+		s := r.start()
+		poured(t, s, 2000)
+		demoteAll(s)
+		id := deviceAt(t, s, "capacity").ID
+		mustClose(t, s)
+		r.lose("capacity")
+		r.cfg.Forget = []disks.ID{id}
+		s = r.start()
+		defer mustClose(t, s)
+		s.doubts.low.Store(true)
+		time.Sleep(refetchLate)
+		if d := deviceAt(t, s, "lost:"+id.String()); d.LiveBytes == 0 || d.Stuck != "" {
+			t.Errorf("without the other node: %+v", d)
+		}
+		s.setBlockDonor(byPlaceOnly(func(_ vol.ID, no uint64) []byte { return noise(no) }))
+		time.Sleep(2 * refetchLate)
+		if d := deviceAt(t, s, "lost:"+id.String()); d.LiveBytes > 0 || !strings.Contains(d.Stuck, "reference counts") {
+			t.Errorf("with the other node: %+v", d)
+		}
+		mustScrub(t, s)
+		time.Sleep(time.Minute)
+		if list := s.Devices(); len(list) != 1 {
+			t.Errorf("after a scrub: %+v", list)
+		}
+	})
+}
