@@ -74,10 +74,7 @@ func TestLostInHaltedPool(t *testing.T) {
 		s := r.start()
 		poured(t, s, 2000)
 		demoteAll(s)
-		id := deviceAt(t, s, "capacity").ID
-		mustClose(t, s)
-		r.lose("capacity")
-		r.cfg.Forget = []disks.ID{id}
+		id := r.giveUp(t, s, "capacity")
 		s = r.start()
 		defer mustClose(t, s)
 		s.doubts.low.Store(true)
@@ -85,7 +82,7 @@ func TestLostInHaltedPool(t *testing.T) {
 		if d := deviceAt(t, s, "lost:"+id.String()); d.LiveBytes == 0 || d.Stuck != "" {
 			t.Errorf("without the other node: %+v", d)
 		}
-		s.setBlockDonor(byPlaceOnly(func(_ vol.ID, no uint64) []byte { return noise(no) }))
+		s.setBlockDonor(pouredByPlace)
 		time.Sleep(2 * refetchLate)
 		if d := deviceAt(t, s, "lost:"+id.String()); d.LiveBytes > 0 || !strings.Contains(d.Stuck, "reference counts") {
 			t.Errorf("with the other node: %+v", d)

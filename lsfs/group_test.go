@@ -665,11 +665,7 @@ func TestGroupTiers(t *testing.T) {
 	mustHold(t, s.Volume(1), 0, blocks, prose)
 	unseen()
 	mustCheck(t, s)
-	id := deviceAt(t, s, "capacity").ID
-	mustClose(t, s)
-
-	r.lose("capacity")
-	r.cfg.Forget = []disks.ID{id}
+	r.giveUp(t, s, "capacity")
 	s = r.start()
 	s.rooms().refetcher.end() // the scrub alone repairs
 	now = entriesOf(t, s, blocks)

@@ -19,6 +19,16 @@ func (r *rig) lose(name string) {
 	delete(r.disks, name)
 }
 
+// giveUp closes a store and loses one of its disks. The next start forgets that disk.
+func (r *rig) giveUp(t *testing.T, s *Store, name string) disks.ID {
+	t.Helper()
+	id := deviceAt(t, s, name).ID
+	mustClose(t, s)
+	r.lose(name)
+	r.cfg.Forget = []disks.ID{id}
+	return id
+}
+
 // TestLostCapacity loses the device that cold blocks stood on: the pool says which one is
 // missing, opens without it when told so, repairs what is read, and forgets the device
 // when the last block is repaired.
@@ -279,10 +289,7 @@ func TestLostIsNotShared(t *testing.T) {
 	if on := where(t, s.Volume(1), 0, blocks); on[disks.Capacity] < blocks/2 {
 		t.Fatalf("on flash and capacity: %v", on)
 	}
-	id := deviceAt(t, s, "capacity").ID
-	mustClose(t, s)
-	r.lose("capacity")
-	r.cfg.Forget = []disks.ID{id}
+	r.giveUp(t, s, "capacity")
 	s = r.start()
 	<-s.filled
 	c = newClient(t, s)
@@ -311,10 +318,7 @@ func TestDrainBesideLost(t *testing.T) {
 	const blocks = 2000
 	poured(t, s, blocks)
 	demoteAll(s)
-	id := deviceAt(t, s, "capacity").ID
-	mustClose(t, s)
-	r.lose("capacity")
-	r.cfg.Forget = []disks.ID{id}
+	r.giveUp(t, s, "capacity")
 	r.disks["new"] = devicetest.New(3, 32<<20)
 	r.disks["new"].SetPath("new")
 	s = r.start()
@@ -340,10 +344,7 @@ func TestScrubBesideLost(t *testing.T) {
 	v, _ := poured(t, s, blocks)
 	demoteAll(s)
 	held := where(t, v, 0, blocks)[disks.Capacity]
-	id := deviceAt(t, s, "capacity").ID
-	mustClose(t, s)
-	r.lose("capacity")
-	r.cfg.Forget = []disks.ID{id}
+	r.giveUp(t, s, "capacity")
 	s = r.start()
 	if last := mustScrub(t, s); last.Damaged != uint64(held) || last.Lost != uint64(held) || last.Repaired != 0 {
 		t.Errorf("%d blocks stood there: %+v", held, last)

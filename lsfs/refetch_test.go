@@ -180,7 +180,7 @@ func TestRefetchForDrain(t *testing.T) {
 		if d := deviceAt(t, s, "disk0"); d.State != disks.Draining || d.Stuck == "" {
 			t.Errorf("without the other node: %+v", d)
 		}
-		s.setBlockDonor(byPlaceOnly(func(_ vol.ID, no uint64) []byte { return noise(no) }))
+		s.setBlockDonor(pouredByPlace)
 		time.Sleep(3 * refetchLate)
 		if d := deviceAt(t, s, "disk0"); d.State != disks.Drained || d.Stuck != "" {
 			t.Errorf("with the other node: %+v", d)
@@ -262,7 +262,7 @@ func newPinned(t *testing.T) (*rig, *Store) {
 		s.rooms().cleaner.empty(n, toClean)
 	}
 	time.Sleep(5 * refetchLate)
-	s.setBlockDonor(byPlaceOnly(func(_ vol.ID, no uint64) []byte { return noise(no) }))
+	s.setBlockDonor(pouredByPlace)
 	return r, s
 }
 

@@ -107,10 +107,11 @@ func (k *repairer) store(list []*repair) {
 	err := k.core.replaceDamaged(copies...)
 	if half := len(list) / 2; half > 0 && (errors.As(err, new(*CorruptError)) || errors.Is(err, errNoRoom)) {
 		k.store(list[:half])
-		if err, list = list[half-1].err, list[half:]; !errors.Is(err, errNoRoom) {
-			k.store(list)
+		if err = list[half-1].err; !errors.Is(err, errNoRoom) {
+			k.store(list[half:])
 			return
 		}
+		list = list[half:] // these would find no room either
 	}
 	for _, r := range list {
 		r.err = err

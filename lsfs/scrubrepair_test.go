@@ -58,6 +58,9 @@ func itsRecords(t *testing.T) func(*Store, format.Addr) format.Addr {
 
 var noiseByPlace = byPlaceOnly(func(_ vol.ID, block uint64) []byte { return noiseAt(block) })
 
+// pouredByPlace is a donor for what poured has written.
+var pouredByPlace = byPlaceOnly(func(_ vol.ID, block uint64) []byte { return noise(block) })
+
 // TestScrubRepairsSoon: a block that needs its place for the repair does not wait for the end of the pass.
 func TestScrubRepairsSoon(t *testing.T) {
 	_, s := newSpoilt(t, nil, theBlock)

@@ -373,10 +373,7 @@ func TestMetadataComesBack(t *testing.T) {
 		t.Fatal("the flash was never full")
 	}
 	until(t, "log and metadata on flash", func() bool { return s.checkpoint() == nil && !astray() })
-	id := deviceAt(t, s, "capacity").ID
-	mustClose(t, s)
-	r.lose("capacity")
-	r.cfg.Forget = []disks.ID{id}
+	r.giveUp(t, s, "capacity")
 	s = r.start()
 	mustClose(t, s)
 }
