@@ -109,22 +109,29 @@ func (p *crampedPool) forceDrain(t *testing.T) {
 	time.Sleep(10 * time.Second)
 }
 
-// TestStartEndsCrampedDrain: a pool opens and works although its superblocks have a drain that leaves no free segment.
-// In the first case the store has stopped, perhaps before the drain was recorded.
+// TestStartEndsCrampedDrain: a pool opens and works although its superblocks have a drain that leaves too few free
+// segments for a start. With more of them the drain stays until somebody ends it. The cleaner races with the drain, so
+// the segments that are left differ from run to run. With none the store stops, perhaps before the drain is recorded.
 func TestStartEndsCrampedDrain(t *testing.T) {
 	oneClient(t)
 	t.Parallel()
-	for _, free := range []int64{0, 2} {
+	for _, free := range []int64{0, 1, 2, 6} {
 		synctest.Test(t, func(t *testing.T) {
 			p := newCrampedPool(t, free)
 			p.forceDrain(t)
+			left, stopped := p.s.segs.Free(), p.s.Failure() != nil
 			r := p.r.crash(devicetest.CrashOptions{})
 			_ = p.s.Close() // it may find no room
 			var told heard
 			r.cfg.Event = told.hear
 			p.client = newClient(t, r.start())
-			if d := p.s.Devices()[1]; d.State != disks.OK || free > 0 && len(told.of("device-drain-stuck")) != 1 {
-				t.Errorf("%d free: %+v, events %q", free, d, told.of(""))
+			switch d := p.s.Devices()[1]; {
+			case left > startSegments:
+				if err := p.s.KeepDevice(t.Context(), d.ID); d.State != disks.Draining || err != nil {
+					t.Errorf("%d free, %d left: %+v, ending the drain: %v", free, left, d, err)
+				}
+			case d.State != disks.OK || !stopped && len(told.of("device-drain-stuck")) != 1:
+				t.Errorf("%d free, %d left: %+v, events %q", free, left, d, told.of(""))
 			}
 			p.mustDrain(t)
 		})
