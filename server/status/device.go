@@ -1,6 +1,7 @@
 package status
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -48,12 +49,7 @@ func deviceProblems(devices []Device) (list []Problem) {
 				fmt.Sprintf("%s failed (%d errors)", name, d.Errors),
 				"the node has stopped its store", "replace the disk: docs/failures.md, A device fails"})
 		case disks.Lost:
-			list = append(list, Problem{Degraded, "device-lost", "device " + d.UUID + " of node " + d.Node,
-				fmt.Sprintf("device %s of node %s was given up, and %s of its data is not repaired yet", d.UUID,
-					d.Node, vol.Size(d.Live)),
-				"these blocks have no second copy",
-				"keep the other nodes up: the blocks are being fetched from them. If the number does not fall: " +
-					"twinsan device list"})
+			list = append(list, lostProblem(d))
 		case disks.OK:
 			if d.Damaged > 0 {
 				list = append(list, Problem{Healthy, "device-damages", name,
@@ -84,6 +80,20 @@ func deviceProblems(devices []Device) (list []Problem) {
 		}
 	}
 	return list
+}
+
+// lostProblem reports a device that was given up. A halted pool keeps it in the list after its repair.
+func lostProblem(d Device) Problem {
+	name := fmt.Sprintf("device %s of node %s", d.UUID, d.Node)
+	next := cmp.Or(d.Stuck, "keep the other nodes up: the blocks are being fetched from them. "+
+		"If the number does not fall: twinsan device list")
+	if d.Live == 0 && d.Stuck != "" {
+		return Problem{Degraded, "device-lost", name, name + " was given up, and its data is repaired",
+			"it cannot leave the pool yet", next}
+	}
+	return Problem{Degraded, "device-lost", name,
+		fmt.Sprintf("%s was given up, and %s of its data is not repaired yet", name, vol.Size(d.Live)),
+		"these blocks have no second copy", next}
 }
 
 // linkProblems reports the slow links of the node called self.
