@@ -224,6 +224,7 @@ func (c *mover) write() error {
 	c.labelUnpacked()
 	c.to.ages += age * float64(c.filled)
 	c.to.bytes += float64(c.filled)
+	c.to.moved += len(c.moves)
 	c.moved(c.to.kind, c.filled)
 	c.placed = append(c.placed, c.moves...)
 	c.moves, c.filled = c.moves[:0], 0

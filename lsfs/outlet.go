@@ -22,6 +22,7 @@ type outlet struct {
 	offset     uint32
 	ages       float64 // sum of the ages of the bytes written, for the mean
 	bytes      float64
+	moved      int      // blocks that a mover has written
 	unflushed  []uint32 // segments written to since the last flush
 }
 
@@ -80,7 +81,7 @@ func (st *outlet) begin(n uint32) {
 	st.s.segs.Open(n, st.kind)
 	st.room.rests[st.account].Add(int64(st.s.segs.Bytes))
 	st.segment, st.offset, st.generation = n, 0, binary.LittleEndian.Uint64(gen[:])
-	st.ages, st.bytes = 0, 0
+	st.ages, st.bytes, st.moved = 0, 0, 0
 }
 
 // take takes a free segment: on a device of class capacity for blocks that go there, as long as there is room; else
@@ -116,6 +117,10 @@ func (st *outlet) seal() {
 		written = uint64(st.ages / st.bytes)
 	}
 	s.segs.Seal(st.segment, written)
+	if st.moved > 0 {
+		// Else the cleaner takes the entries for garbage, and may move the same blocks without end.
+		s.segs.At(st.segment).SetMeanBlock(int(st.bytes) / st.moved)
+	}
 	st.room.rests[st.account].Add(-st.rest())
 	st.segment = format.NoSegment
 }

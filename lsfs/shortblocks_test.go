@@ -1,12 +1,14 @@
 package lsfs
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
 	"github.com/twinsan/twinsan/lsfs/disks"
+	"github.com/twinsan/twinsan/lsfs/format"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -33,7 +35,7 @@ func TestShortBlocksStay(t *testing.T) {
 		}
 		c.must(c.write(1, vol.Seq(i+1), vol.BlockNo(i*run), data))
 	}
-	cleanToEnd(t, s)
+	cleanToEnd(t, s, false)
 	mustClose(t, s)
 
 	s = r.start()
@@ -42,7 +44,7 @@ func TestShortBlocksStay(t *testing.T) {
 	if s.rooms().cleaner.empty(first, toDrain); slices.Contains(withBlocks(s, disks.Flash), first) {
 		t.Error("a drain has to read a segment again")
 	}
-	if moved := cleanToEnd(t, s); moved > stored/2 { // those of the segments that were open
+	if moved := cleanToEnd(t, s, false); moved > stored/2 { // those of the segments that were open
 		t.Errorf("%d of %d bytes move after a start", moved, stored)
 	}
 	c = newClient(t, s)
@@ -50,8 +52,42 @@ func TestShortBlocksStay(t *testing.T) {
 		c.must(&Op{Kind: OpUnmap, Volume: 1, ID: vol.OpID{Epoch: 1, Seq: vol.Seq(runs + i + 1)},
 			Start: vol.BlockNo(i * run), Count: run / 2})
 	}
-	if moved := cleanToEnd(t, s); moved < stored/4 {
+	if moved := cleanToEnd(t, s, false); moved < stored/4 {
 		t.Errorf("%d of %d bytes move when half of them are dead", moved, stored)
+	}
+}
+
+// TestFilledSegmentsStay: a cleaner that needs room does not move the segments that it has filled again and again. What
+// is not live in them are headers, entries and padding, and each move would write as many.
+func TestFilledSegmentsStay(t *testing.T) {
+	oneClient(t)
+	t.Parallel()
+	const run = 16
+	for _, segment := range []uint32{format.SegmentMin, 512 << 10, 1 << 20, 4 << 20} {
+		for _, length := range []int{dedup.BlockSize, 3000, 2000, 1000} {
+			t.Run(fmt.Sprintf("%d KiB, blocks of %d", segment>>10, length), func(t *testing.T) {
+				r := newRig(t, 1, 64*int64(segment))
+				r.format(segment)
+				r.cfg.ScrubInterval = -1
+				s := r.start()
+				defer mustClose(t, s)
+				mustCreate(t, s, 1, 1<<20)
+				c := newClient(t, s)
+				for i := 0; s.segs.Data() < 5*int64(segment); i++ {
+					data := make([]byte, run*dedup.BlockSize)
+					for b := range run {
+						copy(data[b*dedup.BlockSize:], noise(uint64(i*run + b))[:length])
+					}
+					c.must(c.write(1, vol.Seq(i+1), vol.BlockNo(i*run), data))
+				}
+				if err := (core{s}).checkpoint(); err != nil {
+					t.Fatal(err)
+				}
+				if moved := cleanToEnd(t, s, true); moved < s.segs.Data()/2 || 3*s.segs.Data() < moved {
+					t.Errorf("%d of %d bytes move", moved, s.segs.Data())
+				}
+			})
+		}
 	}
 }
 
@@ -76,11 +112,11 @@ func TestMeanOfGroups(t *testing.T) {
 }
 
 // cleanToEnd cleans until no segment is worth it, and returns the moved bytes.
-func cleanToEnd(t *testing.T, s *Store) int64 {
+func cleanToEnd(t *testing.T, s *Store, need bool) int64 {
 	t.Helper()
 	k, before := &s.rooms().cleaner, s.stats.cleaner.bytes.Load()
 	for range 60 {
-		n, ok := k.victim(false)
+		n, ok := k.victim(need)
 		if !ok {
 			return s.stats.cleaner.bytes.Load() - before
 		}

@@ -115,13 +115,19 @@ func (v *victims) yieldsRoom(n uint32) bool {
 }
 
 // moveCost is the part of a segment of size bytes that its live content takes at the new place. Each commit of pages
-// has a page for its header and one for parity, and each block has an entry in a record. So moving a segment that is
-// full of pages or of short blocks frees nothing.
+// has a page for its header and one for parity. Each block has an entry in a record, and its share of the padding. So
+// moving a segment that is full of pages or of blocks frees nothing.
 func moveCost(seg *disks.Segment, size uint32) float64 {
 	together := float64(min(pagesPerCommit, size/format.PageSize-2))
 	blocks := float64(seg.Live())
 	if mean := seg.MeanBlock(); mean > 0 {
 		blocks += blocks / float64(mean) * format.MoveEntrySize
 	}
-	return (blocks + float64(seg.Pages())*(together+2)/together) / float64(size)
+	return blocks/float64(size-padding(size)) + float64(seg.Pages())*(together+2)/together/float64(size)
+}
+
+// padding is the bytes that a mover leaves empty in a segment: about a page for each write, and a short rest.
+func padding(size uint32) uint32 {
+	stage := min(cleanStage, size)
+	return (size/stage+1)*format.PageSize + stage/minTail
 }
