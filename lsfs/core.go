@@ -470,8 +470,12 @@ func (c core) roomToClean(n uint32) bool {
 	c.mu.RUnlock()
 	if live == 0 {
 		beyond := pages + c.unwritten() - c.rests[streamPages].Load() // the open segment
+		if beyond <= 0 {
+			// The checkpoints that free the segment also write headers and parity, and must not fail.
+			return beyond+pagesOfAny*format.PageSize <= c.unused()
+		}
 		// cleanSegments stay free as a whole: after a crash, log and checkpoint each begin a new one.
-		return beyond <= 0 || beyond+cleanSegments*int64(c.segs.Bytes) <= c.unused()
+		return beyond+cleanSegments*int64(c.segs.Bytes) <= c.unused()
 	}
 	return c.roomForBlocks(pages)
 }

@@ -194,13 +194,14 @@ func TestCleanerOpensOneSegment(t *testing.T) {
 }
 
 // TestRoomForStart: the cleaner does not move pages into the segments that a start needs, however much room the log's
-// open segment has.
+// open segment has. In the last segment it leaves room for the checkpoints that follow.
 func TestRoomForStart(t *testing.T) {
 	t.Parallel()
 	l := newLaggard(t, 40, longSegment)
 	if err := l.checkpoint(); err != nil {
 		t.Fatal(err)
 	}
+	just := pageBytes(int64(l.segs.At(l.ckpt.out.segment).Pages())/format.PageSize) + l.unwritten()
 	for _, c := range []struct {
 		free int32
 		rest int64 // of the open segment of pages
@@ -210,6 +211,9 @@ func TestRoomForStart(t *testing.T) {
 		{cleanSegments, 0, false},
 		{cleanSegments - 1, 0, false},
 		{cleanSegments - 1, longSegment / 2, true},
+		{1, just, true},
+		{0, just, false},
+		{0, longSegment / 2, true},
 	} {
 		takeFree(l.Store, c.free)
 		l.rests[streamPages].Store(c.rest)
