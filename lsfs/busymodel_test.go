@@ -41,6 +41,7 @@ func TestBusyModel(t *testing.T) {
 			}
 			if !t.Failed() {
 				p.finish()
+				p.mustRest()
 			}
 		})
 	})
@@ -335,6 +336,24 @@ func (p *busyPool) finish() {
 	p.allow(p.s.WaitScrub(p.t.Context()))
 	if last := mustScrub(p.t, p.s); last.Damaged+last.Counters > 0 {
 		p.t.Errorf("the scrub finds %+v", last)
+	}
+}
+
+// mustRest checks that the idle pool stops moving data, however few segments are free and however little garbage is
+// left. It first takes away the free segments that the cleaner makes.
+func (p *busyPool) mustRest() {
+	s := p.s
+	left := tightSegments + p.rng.Int32N(core{s}.levels().goal()-tightSegments)
+	for range 120 {
+		occupy(s, func() bool { return left < s.segs.Free() })
+		time.Sleep(time.Second)
+	}
+	time.Sleep(2 * time.Minute)
+	before := s.stats.logBytes.Load()
+	time.Sleep(2 * time.Minute)
+	// A full pool tries again each minute. Blocks may still be demoted, and packed when they become cold.
+	if n := s.stats.logBytes.Load() - before; n > 2*s.Room().Live+32<<20 {
+		p.t.Errorf("an idle pool writes %d MiB in two minutes: %+v", n>>20, core{s}.levels())
 	}
 }
 

@@ -138,6 +138,16 @@ func takeFree(s *Store, left int32) {
 	}
 }
 
+// occupy takes free segments out of use while more returns true, flash first. Unlike those of takeFree they do not
+// count as segments of the log.
+func occupy(s *Store, more func() bool) {
+	s.segs.Change(func() {
+		for more() {
+			s.segs.Open(s.segs.Take(s.segs.LogClass()), streamCold)
+		}
+	})
+}
+
 // corner brings about the hardest start for the cleaner: the identities of a segment's blocks are on many pages, all
 // garbage lies between blocks and none between pages, and only so many segments are free. Further steps run right
 // before the other free segments are taken away.

@@ -13,6 +13,7 @@ type flashScan struct {
 	segs   *disks.Segments
 	done   uint64 // the newest durable checkpoint at the time of the scan
 	reuses int    // calls of renew that may still do without a scan
+	pass   pagePass
 
 	waiting  int32 // segments that checkpoints alone will free
 	emptying int32 // segments that a mover has
@@ -22,9 +23,10 @@ type flashScan struct {
 	emptiest []victim
 }
 
-// scanFlash looks at the flash, when checkpoint done is the newest durable one.
-func scanFlash(segs *disks.Segments, done uint64) flashScan {
-	f := flashScan{segs: segs, done: done, reuses: int(segs.ActiveOf(disks.Flash) / scanSegments)}
+// scanFlash looks at the flash, when checkpoint done is the newest durable one. It leaves out the segments that the
+// pass spares.
+func scanFlash(segs *disks.Segments, done uint64, pass pagePass) flashScan {
+	f := flashScan{segs: segs, done: done, reuses: int(segs.ActiveOf(disks.Flash) / scanSegments), pass: pass}
 	cold, empty := newRanking(1+f.reuses), newRanking(1+f.reuses)
 	for _, d := range segs.Disks() {
 		if d.Class != disks.Flash {
@@ -38,6 +40,7 @@ func scanFlash(segs *disks.Segments, done uint64) flashScan {
 			case seg.Emptying():
 				f.emptying++
 			case seg.Live() == 0 && segs.Bytes/4*3 < seg.Pages(): // moving them would free too little
+			case pass.sparesOnFlash() && pass.wrote(seg):
 			case seg.Cleanable(done):
 				f.gain += int64(segs.Bytes - seg.Pages()) // its blocks would leave the flash, and its pages would stay
 				if empty.add(n, -float64(seg.Used())); seg.Live() > 0 {
@@ -59,7 +62,7 @@ func coldScore(seg *disks.Segment) float64 {
 // between count the candidates that have been taken since.
 func (f *flashScan) renew(segs *disks.Segments, done uint64) {
 	if f.reuses == 0 || f.done != done {
-		*f = scanFlash(segs, done)
+		*f = scanFlash(segs, done, f.pass)
 		return
 	}
 	f.reuses--

@@ -23,7 +23,7 @@ func TestScanOfLargeFlash(t *testing.T) {
 			if f.renew(segs, 0); f.reuses == scale {
 				scans++
 			}
-			want := scanFlash(segs, 0)
+			want := scanFlash(segs, 0, pagePass{})
 			n := f.victim(false)
 			if n != want.victim(false) || f.waiting+f.emptying != int32(i) {
 				t.Fatalf("%s: victim %d is segment %d, want %d: %+v", name, i, n, want.victim(false), f)

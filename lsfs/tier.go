@@ -37,6 +37,7 @@ type tiers struct {
 // tierStore is what moving between classes needs of the store.
 type tierStore interface {
 	checkpoints() (cuts, done uint64)
+	clock() uint64
 	askCheckpoint()
 	noteChange()
 	short() bool
@@ -83,7 +84,8 @@ func (t *tiers) demote() bool {
 		return false
 	}
 	_, done := t.core.checkpoints()
-	f := &t.flash
+	f, clock := &t.flash, t.core.clock()
+	f.pass.expire(clock, false)
 	f.renew(t.segs, done)
 	room := max(t.segs.FreeOf(disks.Capacity)-capacityKept, 0)
 	if t.core.short() {
@@ -97,6 +99,9 @@ func (t *tiers) demote() bool {
 	more := soon < ofFlash(t.segs, flashFree) && victim != format.NoSegment && room > 0
 	if free <= easy && f.waiting > 0 && (!more || free <= f.waiting) {
 		t.core.askCheckpoint()
+	}
+	if more {
+		t.segs.Inspect(func() { f.pass.note(t.segs.At(victim), clock) })
 	}
 	switch t.hurried = more && behind; {
 	case t.hurried, more && t.draining():

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/twinsan/twinsan/dedup"
@@ -80,10 +81,31 @@ func forget(tb testing.TB, v *Volume, n int) {
 	v.s.letGo(rc)
 }
 
+// TestDemotionRests: the flash is short of room, and has no blocks left to give away. Demotion does not move pages again
+// and again for the garbage that its own checkpoints leave. The heartbeats of a host do not start it again.
+func TestDemotionRests(t *testing.T) {
+	oneClient(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newTiers(t, 32<<20, 1<<30)
+		e := newEdgeOn(t, r, 480, 0.02)
+		slowFlushes(r.disks["flash"])
+		for range 30 {
+			occupy(e.Store, func() bool { return ofFlash(e.segs, flashEasy)/2 < e.segs.FreeOf(disks.Flash) })
+			time.Sleep(time.Second)
+		}
+		before := e.Checkpoints()
+		e.beat(30)
+		if n := e.Checkpoints() - before; n > 20 {
+			t.Errorf("%d checkpoints in 30 s, with %d free segments of flash", n, e.segs.FreeOf(disks.Flash))
+		}
+	})
+}
+
 // coldest returns the segment that demotion would empty next.
 func coldest(s *Store) uint32 {
 	_, done := s.ckpt.numbers()
-	f := scanFlash(s.segs, done)
+	f := scanFlash(s.segs, done, pagePass{})
 	return f.victim(false)
 }
 
