@@ -69,6 +69,9 @@ func (c *cleaner) stopped() bool {
 	return c.ended
 }
 
+// cleanTick is how often the cleaner looks by itself.
+const cleanTick = 200 * time.Millisecond
+
 func (c *cleaner) loop() {
 	tick := time.NewTicker(cleanTick)
 	defer tick.Stop()

@@ -58,7 +58,8 @@
 //	fold.go                      when patches are folded into their pages
 //	fault.go foresee.go ways.go  reading many pages before they are needed; asking for their memory
 //	forecast.go fill.go          whether a replay reads all pages; filling frames and index after a start
-//	throttle.go admit.go reserve.go budget.go  free space, and operations that wait for it; RAM for metadata
+//	limits.go throttle.go        the free space that each kind of work must leave; delays before it runs out
+//	admit.go reserve.go budget.go  whether an operation fits; room kept for volumes; RAM for metadata
 //	yield.go                     pauses of background work
 //	tenant.go lost.go            what package disks asks when the list of devices changes; devices that were given up
 //	lastroom.go startroom.go     what a full pool refuses; the free segments that a start needs

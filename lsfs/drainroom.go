@@ -9,7 +9,7 @@ import (
 )
 
 // Free segments of a device cannot be used once its drain has begun. The cleaner keeps enough of them in the pool, but
-// they may all be on that device. So a drain begins only when the other devices have the reserve (throttle.go).
+// they may all be on that device. So a drain begins only when the other devices have the reserve (limits.go).
 
 // errCramped: the data fits on the other devices, but they have too few free segments.
 var errCramped = fmt.Errorf("%w: the other devices need cleaning first: try again when hosts write less, or add a "+

@@ -8,7 +8,7 @@ import (
 	"github.com/twinsan/twinsan/lsfs/format"
 )
 
-// roomToMove returns errNoRoom if moves must not take room now (see throttle.go). A single move without stored bytes
+// roomToMove returns errNoRoom if moves must not take room now (see limits.go). A single move without stored bytes
 // needs only room in the log: it is the last of a segment that is cleaned, or marks a block as damaged. A copy that
 // replaces a block of a lost device takes room for good, so it has the limits of a write.
 func (s *Store) roomToMove(moves []move) error {

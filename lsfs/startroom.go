@@ -7,7 +7,7 @@ import (
 	"github.com/twinsan/twinsan/lsfs/disks"
 )
 
-// A running store keeps enough free segments for its next start (throttle.go), but they may all be on a device that is
+// A running store keeps enough free segments for its next start (limits.go), but they may all be on a device that is
 // given up. Without them the first checkpoints would stop the store, at each start.
 
 // startSegments is the number of segments that a start begins at once: one for the log, and one for checkpoints.

@@ -89,7 +89,7 @@ func (w *striper) plan(bytes int64) {
 // inUse says whether the plan has stripes.
 func (w *striper) inUse() bool { return len(w.planned) > 0 }
 
-// width is the number of stripes that the pool can use now. They leave the reserve alone (throttle.go).
+// width is the number of stripes that the pool can use now. They leave the reserve alone (limits.go).
 func (w *striper) width() int {
 	s := w.room.state
 	n := min(len(s.segs.Disks()), stripesMax, int(s.segs.Active())/s.portions.stripeSegments)
