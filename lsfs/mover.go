@@ -263,10 +263,11 @@ func (c *mover) log() error {
 }
 
 // streamFor returns the stream for the live blocks of a segment. A pool that is small, or short of room, has no
-// segments to spare, so it uses one stream for all of them.
+// segments to spare, so it uses one stream for all of them. roomForBlocks counts on that stream. So blocks go to
+// capacity then only as long as the segment that is open there has room.
 func (c *mover) streamFor(from uint8, capacity, short bool, why purpose) *outlet {
 	switch {
-	case capacity:
+	case capacity && (!short || c.helper || c.out[coldStreams].opening() == 0):
 		return &c.out[coldStreams]
 	case short:
 		return &c.out[0]

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
 	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/lsfs/format"
@@ -189,6 +190,32 @@ func TestCleanerOpensOneSegment(t *testing.T) {
 		l.write(0, 1)
 		if l.rests[streamCold].Load() == 0 {
 			t.Error("the blocks went to the stream of their age")
+		}
+	})
+}
+
+// TestCleanerReadsNothingInVain: where the cleaner sees room for the blocks of a capacity disk, it can move some. Else
+// it would read a whole round of segments for nothing while operations wait.
+func TestCleanerReadsNothingInVain(t *testing.T) {
+	oneClient(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newTiersOf(t, longSegment, 20*longSegment, 20*longSegment).start()
+		defer mustClose(t, s)
+		defer pauseCleaner(s)()
+		poured(t, s, 4*longSegment/dedup.BlockSize)
+		mover, full := &s.rooms().cleaner.mover, withBlocks(s, disks.Flash)
+		mover.empty(full[0], toMakeWay)
+		mover.empty(full[1], toMakeWay)
+		mover.leaveDevice(s.segs.Disks()[1])
+		if err := mover.out[0].open(); err != nil {
+			t.Fatal(err)
+		}
+		occupy(s, func() bool { return s.fitsMoves(movesLeast, longSegment) })
+		n := withBlocks(s, disks.Capacity)[0]
+		before, room := s.segs.At(n).Live(), core{s}.roomToClean(n)
+		if mover.empty(n, toDrain); !room || s.segs.At(n).Live() == before {
+			t.Errorf("no block has moved; there was room: %v", room)
 		}
 	})
 }
