@@ -291,7 +291,7 @@ func (c *checkpointer) writeCheckpoint() error {
 		return err
 	}
 	c.releaseReplaced(extents)
-	c.room.gave(s.segs.EndQuarantine(c.number, s.doubts.low.Load))
+	s.segs.EndQuarantine(c.number, s.doubts.low.Load)
 	return nil
 }
 

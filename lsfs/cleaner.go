@@ -17,6 +17,7 @@ type cleaner struct {
 	store      cleanStore
 	doubts     *doubts
 	shortage   *shortage
+	cost       *cleanCost
 	garbageMax int64 // percent of the pool
 
 	// Other work for the mover.
@@ -35,6 +36,7 @@ type cleaner struct {
 	// Used by the cleaner's goroutine only.
 	crew  crew
 	stall stall
+	last  time.Time // end of the last segment's cleaning, or of the last pause
 	vain  int       // checkpoints since a segment was emptied or became free
 	ops   int64     // operations at the last tick
 	ahead time.Time // cleanAhead does nothing earlier
@@ -113,6 +115,7 @@ const drainTurn = 8
 
 // catchUp cleans until enough segments are free. Busy hosts may prevent that, so demotion and drains get turns.
 func (c *cleaner) catchUp() {
+	c.last = time.Now()
 	for steps := 1; c.may() && c.step(); steps++ {
 		if c.store.levels().short() {
 			continue
@@ -149,18 +152,12 @@ func (c *cleaner) step() bool {
 	if c.stall.rests(supply{l.free, coming}) {
 		return false
 	}
-	if coming >= max(l.span/2, 1) {
+	if coming >= l.enoughComing() {
 		c.store.askCheckpoint() // clean on while it is written
 	}
 	if l.free+coming < l.goal() && c.stall.mayClean(coming) {
 		if n, ok := c.victim(l.free < l.reserve+l.span/4); ok && c.store.roomToClean(n) {
-			start := time.Now()
-			c.crew.empty(n, toClean)
-			c.stall.cleaned++
-			c.vain = 0
-			if l.free > l.reserve+l.span {
-				c.rest(time.Since(start))
-			}
+			c.clean(n, l)
 			return true
 		}
 	}
@@ -168,6 +165,24 @@ func (c *cleaner) step() bool {
 		return false
 	}
 	return c.endRound()
+}
+
+// clean empties a segment. At full speed it measures what the room costs: that includes the waits for checkpoints and
+// the turns of other work since the last segment.
+func (c *cleaner) clean(n uint32, l levels) {
+	var used uint32
+	c.segs.Inspect(func() { used = c.segs.At(n).Used() })
+	start := time.Now()
+	c.crew.empty(n, toClean)
+	c.stall.cleaned++
+	c.vain = 0
+	if l.low() {
+		c.cost.note(time.Since(c.last), int64(c.segs.Bytes-used))
+	}
+	if l.free > l.reserve+l.span {
+		c.rest(time.Since(start))
+	}
+	c.last = time.Now()
 }
 
 // endRound waits for a checkpoint, because only that can free space now. It says whether to go on.

@@ -79,6 +79,10 @@ type levels struct {
 // goal is the number of free segments that the cleaner aims at.
 func (l levels) goal() int32 { return l.reserve + l.span + l.span/4 }
 
+// enoughComing is the number of emptied segments for which the cleaner asks for a checkpoint. It falls with the free
+// segments: these must last until that checkpoint and the next one are written.
+func (l levels) enoughComing() int32 { return max(min(l.span/2, l.free-l.reserve), l.span/8, 1) }
+
 // short says whether operations must wait for the cleaner.
 func (l levels) short() bool { return l.free <= l.reserve }
 

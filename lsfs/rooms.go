@@ -113,6 +113,7 @@ func (r *rooms) furnishMovers(s *Store, c *Config) {
 func (r *rooms) furnishCleaner(s *Store, c *Config) {
 	inside, k := core{s}, &r.cleaner
 	k.store, k.doubts, k.shortage, k.garbageMax = inside, &s.doubts, &s.shortage, int64(c.GarbageMax)
+	k.cost = &s.throttle.cost
 	k.victims = victims{store: inside, segs: s.segs}
 	k.halt = make(chan struct{})
 	cold := &r.coldness

@@ -13,10 +13,10 @@ import (
 //
 //	cost × (1-x) / x
 //
-// nanoseconds of waiting, where cost is the time that freeing a byte has taken lately. At x = 1/2 operations run as
-// fast as the cleaner. Below that the cleaner gains, above it operations do, so the two find a balance without a sudden
-// stop. Metadata pages that wait for a checkpoint throttle operations in the same way. While cleaner and checkpoints
-// keep up, operations do not wait.
+// nanoseconds of waiting, where cost is the time that the cleaner has taken lately to gain a byte. At x = 1/2
+// operations run as fast as the cleaner. Below that the cleaner gains, above it operations do, so the two find a
+// balance without a sudden stop. Metadata pages that wait for a checkpoint throttle operations in the same way, and so
+// does a lack of flash. While cleaner, checkpoints and demotion keep up, operations do not wait.
 //
 // Operations wait between batches and not inside one. The committing role is free meanwhile, so moves of the cleaner
 // and the cuts of checkpoints go on.
@@ -24,26 +24,27 @@ type throttle struct {
 	debt    time.Duration // waiting time that is owed; belongs to the committing role
 	until   atomic.Int64  // monotonic ns before which no operation is taken; 0: none
 	timer   *time.Timer
-	cost    atomic.Int64 // ns that freeing a KiB takes
-	freed   int64        // bytes that were freed after since
-	since   time.Time
 	started time.Time
+	cost    cleanCost
 }
 
 const (
 	// throttleLeast is the shortest wait: a timer alone takes some 0.1 ms.
 	throttleLeast = time.Millisecond
-	// throttleMost bounds the wait of one batch for the cleaner and for checkpoints.
-	throttleMost = 20 * time.Millisecond
+	// cleanerMost bounds the wait of one batch for the cleaner. The largest batch then goes at 8 MiB/s. The cleaner of
+	// a full rotating disk gains little more. Hosts that outrun it reach the reserve, where it gains a quarter of that.
+	cleanerMost = 500 * time.Millisecond
+	// pagesMost is the bound for pagesDebt. Beyond it operations wait for single pages (overloaded).
+	pagesMost = 20 * time.Millisecond
 	// flashMost is the bound for flashDebt: the largest batch then goes at 40 MiB/s, slower than any capacity disk.
 	flashMost = 100 * time.Millisecond
-	// costFirst is the cost before anything was measured: 200 MB/s. costMost is 4 MB/s.
-	costFirst, costMost = 5 * 1024, 256 * 1024
+	// costUsual is the nanoseconds for a byte where nothing is measured: 200 MB/s. costMost is 4 MB/s.
+	costUsual, costMost = 5, 256
 )
 
 func (p *throttle) init(wake func()) {
 	p.started = time.Now()
-	p.cost.Store(costFirst)
+	p.cost.note(costUsual*1024, 1024)
 	p.timer = time.AfterFunc(time.Hour, wake)
 	p.timer.Stop()
 }
@@ -58,19 +59,12 @@ func (r *room) paused() bool {
 // owed, the wait begins.
 func (r *room) charge(n int64, pages int64) {
 	p := &r.throttle
-	p.debt += r.cleanerDebt(n + pages*format.PageSize)
-	dirty := r.state.pg.DirtyPages() + r.cut.Left()
-	if start := r.dirtyLate; start < dirty {
-		owed := float64(p.cost.Load()) / 1024 * float64(pages*format.PageSize) * float64(dirty-start) / float64(
-			max(r.dirtyHard-dirty, (r.dirtyHard-start)/64))
-		p.debt += time.Duration(owed)
-	}
-	flash := r.flashDebt(n)
-	if p.debt += flash; p.debt < throttleLeast {
+	p.debt += r.cleanerDebt(n+pages*format.PageSize) + r.pagesDebt(pages) + r.flashDebt(n)
+	if p.debt < throttleLeast {
 		p.debt -= p.debt / 8 // a debt too small to wait for fades
 		return
 	}
-	wait := min(p.debt, max(throttleMost, flash))
+	wait := p.debt
 	p.debt = 0
 	r.stats.throttledNanos.Add(int64(wait))
 	p.until.Store(int64(time.Since(p.started) + wait))
@@ -84,8 +78,19 @@ func (r *room) cleanerDebt(n int64) time.Duration {
 	if span <= free {
 		return 0
 	}
-	cost := float64(r.throttle.cost.Load()) / 1024
-	return time.Duration(cost * float64(n) * float64(span-free) / float64(max(free, span/64)))
+	owed := r.throttle.cost.of(n) * float64(span-free) / float64(max(free, span/64))
+	return min(time.Duration(owed), cleanerMost)
+}
+
+// pagesDebt is the waiting time that so many newly dirty pages owe to checkpoints.
+func (r *room) pagesDebt(pages int64) time.Duration {
+	dirty, start := r.state.pg.DirtyPages()+r.cut.Left(), r.dirtyLate
+	if dirty <= start {
+		return 0
+	}
+	left := max(r.dirtyHard-dirty, (r.dirtyHard-start)/64, 1)
+	owed := costUsual * float64(pages*format.PageSize) * float64(dirty-start) / float64(left)
+	return min(time.Duration(owed), pagesMost)
 }
 
 // flashShort says whether operations are throttled until demotion has made room on flash.
@@ -101,22 +106,25 @@ func (r *room) flashDebt(n int64) time.Duration {
 		return 0
 	}
 	span, free := float64(max(r.flashSpan.Load(), 1)), float64(r.state.segs.FreeOf(disks.Flash))
-	return min(time.Duration(costFirst/1024*float64(n)*max(span-free, 0)/max(free-span/4, span/64)), flashMost)
+	return min(time.Duration(costUsual*float64(n)*max(span-free, 0)/max(free-span/4, span/64)), flashMost)
 }
 
-// gave notes that segments became free, and updates the cost of a byte.
-func (r *room) gave(segments int) {
-	p := &r.throttle
-	now := time.Now()
-	p.freed += int64(segments) * int64(r.state.segs.Bytes)
-	took := now.Sub(p.since)
-	if p.freed == 0 || took < 10*time.Millisecond {
-		return
-	}
-	if r.low() && took < 10*time.Second {
-		// The time since the last call shows the speed of the cleaner only while the cleaner works.
-		was, is := p.cost.Load(), took.Nanoseconds()*1024/p.freed
-		p.cost.Store(min(max((3*was+is)/4, 256), costMost))
-	}
-	p.freed, p.since = 0, now
+// cleanCost is the time that the cleaner takes to gain a byte, over its last segments. The times at which segments
+// become free do not show it: checkpoints free them in bursts.
+type cleanCost struct {
+	nanos, bytes float64      // sums; only the cleaner's goroutine uses them
+	perKiB       atomic.Int64 // ns
 }
+
+// costFading is the weight that earlier segments keep at each new one.
+const costFading = 31.0 / 32
+
+// note counts a segment: the time since the one before, and its garbage.
+func (c *cleanCost) note(took time.Duration, gained int64) {
+	c.nanos = c.nanos*costFading + float64(took)
+	c.bytes = c.bytes*costFading + float64(gained)
+	c.perKiB.Store(int64(1024 * min(max(c.nanos/c.bytes, 0.25), costMost)))
+}
+
+// of returns the nanoseconds for n bytes.
+func (c *cleanCost) of(n int64) float64 { return float64(c.perKiB.Load()) / 1024 * float64(n) }

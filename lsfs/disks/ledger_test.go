@@ -80,7 +80,9 @@ func TestCutsMissNoChange(t *testing.T) {
 		}
 		halted := rng.IntN(4) == 0
 		checkCut(t, p, number, halted)
-		freed += s.EndQuarantine(number, func() bool { return halted })
+		before := s.Free()
+		s.EndQuarantine(number, func() bool { return halted })
+		freed += int(s.Free() - before)
 		for s.AgeDiscards(); s.DiscardNext(); {
 		}
 	}

@@ -136,13 +136,13 @@ func (t *Segments) quarantine(n uint32, cut uint64) {
 	}
 }
 
-// EndQuarantine frees segments that entered quarantine at a cut before the one that is durable now, and returns their
-// number. It takes the lock itself. It ends when halted returns true: then a count of references was too low, and no
-// segment is reused until all counts are verified.
+// EndQuarantine frees segments that entered quarantine at a cut before the one that is durable now. It takes the
+// lock itself. It ends when halted returns true: then a count of references was too low, and no segment is reused until
+// all counts are verified.
 //
 // LIVE: neither this checkpoint nor the one before names them, replay from either begins behind them, and no reader
 // uses them.
-func (t *Segments) EndQuarantine(number uint64, halted func() bool) (given int) {
+func (t *Segments) EndQuarantine(number uint64, halted func() bool) {
 	for first, more := 0, true; more; first += held {
 		t.mu.Lock()
 		end, halt := min(first+held, len(t.all)), halted()
@@ -156,12 +156,10 @@ func (t *Segments) EndQuarantine(number uint64, halted func() bool) (given int) 
 			}
 			t.Release(n)
 			seg.owed, t.owing = owedLater, true
-			given++
 		}
 		more = end < len(t.all) && !halt
 		t.mu.Unlock()
 	}
-	return given
 }
 
 // Detained says whether readers keep some segment in quarantine. It takes the lock itself.

@@ -45,7 +45,11 @@ func TestLifeOfASegment(t *testing.T) {
 	if seg.Cleanable(0) || !seg.Returning() {
 		t.Error("an empty segment is to be cleaned")
 	}
-	end := func(number uint64) int { return s.EndQuarantine(number, func() bool { return halted }) }
+	end := func(number uint64) (freed int32) {
+		before := s.Free()
+		s.EndQuarantine(number, func() bool { return halted })
+		return s.Free() - before
+	}
 	s.Cut(2, false, &root)
 	if end(2) != 0 {
 		t.Error("free although the checkpoint before names it")
