@@ -59,7 +59,7 @@ UNRACED_PACKAGES = $(shell grep -rlE '^func $(UNRACED_PATTERN)' $(PROMPT_PACKAGE
 # The packages that neither the detector nor lint tests.
 PLAIN_PACKAGES   = $(filter-out $(shell $(GO) list -f '{{.Dir}}' $(RACE_PACKAGES) ./tests/edges),$(shell $(GO) list -f '{{.Dir}}' ./...))
 
-.PHONY: help build demo test test-tools test-prompt test-lint test-sim beside lint format vulnerabilities unit race fuzz sim sim-short sim-test sim-race sim-hours ordeal mutants e2e e2e-short e2e-upgrade conformance guest screenshots kills crash models rot bench bench-ha bench-space bench-open bench-budget bench-64t bench-snapshots bench-writes bench-beside bench-tiers bench-stripes bench-backups bench-corpus soak package package-test manuals install gen clean FORCE
+.PHONY: help build demo test test-tools test-prompt test-lint test-sim beside lint format vulnerabilities unit race fuzz sim sim-short sim-test sim-race sim-hours ordeal mutants e2e e2e-short e2e-upgrade conformance guest screenshots kills crash models rot bench bench-ha bench-space bench-open bench-budget bench-64t bench-snapshots bench-writes bench-beside bench-tiers bench-stripes bench-full bench-backups bench-corpus soak package package-test manuals install gen clean FORCE
 
 ## build: the one binary, bin/twinsan
 build: bin/twinsan
@@ -306,6 +306,10 @@ bench-tiers:
 ## bench-stripes: writes to pools of one to eight disks, on a model of SATA flash
 bench-stripes:
 	$(GO) run ./tests/space stripes $(BENCH)
+
+## bench-full: long writes that outrun the cleaner, on models of SATA flash and rotating disks
+bench-full:
+	$(GO) run ./tests/space full $(BENCH)
 
 ## bench-backups: images of 10 to 50 GiB with files of this machine: stored, first backup, the next after a day (25 GB of disk)
 bench-backups:

@@ -127,6 +127,14 @@ func newLoad(p *pool, depth int) *load {
 	return l
 }
 
+// newPlainLoad writes so many blocks at a time that are stored whole. They are zeros, so that sparse files need no room
+// for them.
+func newPlainLoad(p *pool, depth, blocks int) *load {
+	l := newLoad(p, depth)
+	l.blocks, l.fixed = blocks, []dedup.Block{{Encoding: dedup.Raw, Data: make([]byte, dedup.BlockSize)}}
+	return l
+}
+
 // write starts a write of version n of a block. If the greatest number of writes is in flight, it
 // waits for one of them first.
 func (l *load) write(no, n uint64) {

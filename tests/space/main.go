@@ -12,6 +12,7 @@
 //	go run ./tests/space searches           what the search for duplicates costs for each write
 //	go run ./tests/space tiers              writes that outlast the flash before capacity disks (make bench-tiers)
 //	go run ./tests/space stripes            writes to one to eight flash disks (make bench-stripes)
+//	go run ./tests/space full               long writes that outrun the cleaner of slow disks (make bench-full)
 //	go run ./tests/space backups            what images take in a pool and in backups (make bench-backups)
 //	go run ./tests/space plot IN.json       the pictures of docs/ from what bench saved
 package main
@@ -25,13 +26,13 @@ func main() {
 	if len(os.Args) < 2 {
 		fmt.Fprintln(os.Stderr,
 			"usage: space bench|soak|open|budget|large|snapshots|writes|beside|searches|tiers|stripes|"+
-				"backups|plot [flags]")
+				"full|backups|plot [flags]")
 		os.Exit(2)
 	}
 	run := map[string]func(args []string) error{"bench": bench, "soak": soak, "soaked": soaked, "open": opened,
 		"budget": budgeted, "large": large, "snapshots": snapshots, "writes": writes,
 		"beside": beside, "searches": searches, "tiers": tiers, "stripes": stripes,
-		"backups": backups, "plot": plot}[os.Args[1]]
+		"full": full, "backups": backups, "plot": plot}[os.Args[1]]
 	if run == nil {
 		fmt.Fprintf(os.Stderr, "space: no such command: %s\n", os.Args[1])
 		os.Exit(2)

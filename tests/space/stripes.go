@@ -96,12 +96,7 @@ func (s *striped) aged(rng *rand.Rand) error {
 	return err
 }
 
-// load writes blocks that are stored whole. They are zeros, so that the files need no room for them.
-func (s *striped) load(depth, blocks int) *load {
-	l := newLoad(&s.pool, depth)
-	l.blocks, l.fixed = blocks, []dedup.Block{{Encoding: dedup.Raw, Data: make([]byte, dedup.BlockSize)}}
-	return l
-}
+func (s *striped) load(depth, blocks int) *load { return newPlainLoad(&s.pool, depth, blocks) }
 
 func (s *striped) write(l *load, next func() uint64, done func() bool) {
 	for l.lats = l.lats[:0]; !done() && l.failed == nil; s.written += uint64(l.blocks) {

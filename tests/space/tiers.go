@@ -98,11 +98,9 @@ func (t *tiered) drain() error {
 	return nil
 }
 
-// plainRows writes blocks that are stored whole. They are zeros, so that the files need no room for them.
+// plainRows writes blocks that are stored whole.
 func (t *tiered) plainRows() error {
-	plain := []dedup.Block{{Encoding: dedup.Raw, Data: make([]byte, dedup.BlockSize)}}
-	t.load = newLoad(&t.pool, 256)
-	t.load.fixed = plain
+	t.load = newPlainLoad(&t.pool, 256, 1)
 	t.write(t.inOrder, t.flashIsFull)
 	if err := t.row("in order", t.inOrder); err != nil {
 		return err
@@ -113,8 +111,7 @@ func (t *tiered) plainRows() error {
 	if err := t.chunkRow("reads in order"); err != nil {
 		return err
 	}
-	t.load = newLoad(&t.pool, 32)
-	t.load.fixed = plain
+	t.load = newPlainLoad(&t.pool, 32, 1)
 	rng := rand.New(rand.NewPCG(1, 1))
 	random := func() uint64 { return rng.Uint64N(t.blocks) }
 	if err := t.row("at random", random); err != nil {
