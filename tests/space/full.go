@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
 	"github.com/twinsan/twinsan/lsfs/disks"
@@ -47,7 +48,8 @@ const fullBytes = 16 << 30
 
 func (p *fullPool) withPool(rotating int, measure func() error) error {
 	p.paced = make([]*devicetest.Paced, 1+rotating)
-	m := modelled{sizes: []int64{fullBytes}, classes: []disks.Class{disks.Flash}, blocks: fullBytes >> 12, model: p.disk}
+	m := modelled{sizes: []int64{fullBytes}, classes: []disks.Class{disks.Flash},
+		blocks: fullBytes / dedup.BlockSize, model: p.disk}
 	for range rotating {
 		m.sizes[0] = fullBytes / 8
 		m.sizes, m.classes = append(m.sizes, fullBytes/8*7/int64(rotating)), append(m.classes, disks.Capacity)
