@@ -21,7 +21,7 @@ func (s *Store) take() {
 		left = 0 // the blocks need not fit the log's segment
 	}
 	target := batchTarget(s.segs)
-	limit := min(s.commitMax, target)
+	limit := s.throttle.affords(min(s.commitMax, target))
 	blocks, most := 0, &s.cfg.portions
 	changed, room := int64(0), s.roomForPages()
 	clones := false

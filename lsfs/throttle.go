@@ -21,8 +21,11 @@ import (
 // Operations wait between batches and not inside one. The committing role is free meanwhile, so moves of the cleaner
 // and the cuts of checkpoints go on.
 type throttle struct {
-	debt    time.Duration // waiting time that is owed; belongs to the committing role
-	until   atomic.Int64  // monotonic ns before which no operation is taken; 0: none
+	// These two belong to the committing role.
+	debt  time.Duration // waiting time that is owed
+	price float64       // ns that each byte of the last batch owed to the cleaner
+
+	until   atomic.Int64 // monotonic ns before which no operation is taken; 0: none
 	timer   *time.Timer
 	started time.Time
 	cost    cleanCost
@@ -31,15 +34,17 @@ type throttle struct {
 const (
 	// throttleLeast is the shortest wait: a timer alone takes some 0.1 ms.
 	throttleLeast = time.Millisecond
-	// cleanerMost bounds the wait of one batch for the cleaner. The largest batch then goes at 8 MiB/s. The cleaner of
-	// a full rotating disk gains little more. Hosts that outrun it reach the reserve, where it gains a quarter of that.
-	cleanerMost = 500 * time.Millisecond
-	// pagesMost is the bound for pagesDebt. Beyond it operations wait for single pages (overloaded).
+	// cleanerStep is the longest wait that a batch should owe to the cleaner: batches get shorter instead. So hosts can
+	// be slowed to any rate, and still see progress. If they outran the cleaner they would reach the reserve, where it
+	// gains a fraction of its usual rate. cleanerMost bounds the wait of a batch that owes more all the same.
+	cleanerStep, cleanerMost = 100 * time.Millisecond, 500 * time.Millisecond
+	// pagesMost is the bound for pagesDebt. If that is not enough, operations stop (overloaded).
 	pagesMost = 20 * time.Millisecond
-	// flashMost is the bound for flashDebt: the largest batch then goes at 40 MiB/s, slower than any capacity disk.
+	// flashMost is the bound for flashDebt: the largest batch then goes at 40 MiB/s. If the capacity disks are slower
+	// still, the log goes there. Holding hosts back further was tried, and doubled their p99.
 	flashMost = 100 * time.Millisecond
-	// costUsual is the nanoseconds for a byte where nothing is measured: 200 MB/s. costMost is 4 MB/s.
-	costUsual, costMost = 5, 256
+	// costUsual is the nanoseconds for a byte where nothing is measured: 200 MB/s. costMost is 1 MB/s.
+	costUsual, costMost = 5, 1000
 )
 
 func (p *throttle) init(wake func()) {
@@ -59,7 +64,9 @@ func (r *room) paused() bool {
 // owed, the wait begins.
 func (r *room) charge(n int64, pages int64) {
 	p := &r.throttle
-	p.debt += r.cleanerDebt(n+pages*format.PageSize) + r.pagesDebt(pages) + r.flashDebt(n)
+	owed := r.cleanerDebt(n + pages*format.PageSize)
+	p.price = float64(owed) / float64(n)
+	p.debt += min(owed, cleanerMost) + r.pagesDebt(pages) + r.flashDebt(n)
 	if p.debt < throttleLeast {
 		p.debt -= p.debt / 8 // a debt too small to wait for fades
 		return
@@ -71,6 +78,14 @@ func (r *room) charge(n int64, pages int64) {
 	p.timer.Reset(wait)
 }
 
+// affords returns how many of so many bytes the next batch should have.
+func (p *throttle) affords(bytes int64) int64 {
+	if p.price*float64(bytes) <= float64(cleanerStep) {
+		return bytes
+	}
+	return int64(float64(cleanerStep) / p.price)
+}
+
 // cleanerDebt is the waiting time that n written bytes owe to the cleaner.
 func (r *room) cleanerDebt(n int64) time.Duration {
 	size := int64(r.state.segs.Bytes)
@@ -78,8 +93,7 @@ func (r *room) cleanerDebt(n int64) time.Duration {
 	if span <= free {
 		return 0
 	}
-	owed := r.throttle.cost.of(n) * float64(span-free) / float64(max(free, span/64))
-	return min(time.Duration(owed), cleanerMost)
+	return time.Duration(r.throttle.cost.of(n) * float64(span-free) / float64(max(free, span/64)))
 }
 
 // pagesDebt is the waiting time that so many newly dirty pages owe to checkpoints.

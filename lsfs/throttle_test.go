@@ -37,3 +37,30 @@ func TestThrottleHolds(t *testing.T) {
 		}
 	})
 }
+
+// TestThrottleShortensBatches: however slow the cleaner is, hosts get no more than its rate at half of the span, and
+// their writes keep completing.
+func TestThrottleShortensBatches(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		e := newEdgeOn(t, newTiersOf(t, longSegment, 140*longSegment), 4096, 0)
+		defer holdMovers(e.Store)()
+		e.throttle.cost.note(time.Second, 1<<20)
+		occupy(e.Store, func() bool { return e.segs.Free() >= e.reserve()+e.span()/2 })
+		e.queueWrite(0, 1) // sets the price
+		e.mustCommit()
+		began := time.Now()
+		for i := range 64 {
+			e.queueWrite(16*i, 16)
+		}
+		e.Kick()
+		for ops := e.Stats().Ops; ops < 1+64; ops = e.Stats().Ops {
+			if time.Sleep(2 * cleanerStep); e.Stats().Ops == ops {
+				t.Errorf("no progress after %d operations", ops)
+			}
+		}
+		if e.mustCommit(); time.Since(began) < 4*time.Second {
+			t.Errorf("4 MiB took %v", time.Since(began))
+		}
+	})
+}
