@@ -38,6 +38,8 @@ const (
 	// be slowed to any rate, and still see progress. If they outran the cleaner they would reach the reserve, where it
 	// gains a fraction of its usual rate. cleanerMost bounds the wait of a batch that owes more all the same.
 	cleanerStep, cleanerMost = 100 * time.Millisecond, 500 * time.Millisecond
+	// cleanerShare: hosts keep one part in so many of the cleaner's rate. Repairs and drains may hold x near 0.
+	cleanerShare = 16
 	// pagesMost is the bound for pagesDebt. If that is not enough, operations stop (overloaded).
 	pagesMost = 20 * time.Millisecond
 	// flashMost is the bound for flashDebt: the largest batch then goes at 40 MiB/s. If the capacity disks are slower
@@ -93,7 +95,7 @@ func (r *room) cleanerDebt(n int64) time.Duration {
 	if span <= free {
 		return 0
 	}
-	return time.Duration(r.throttle.cost.of(n) * float64(span-free) / float64(max(free, span/64)))
+	return time.Duration(r.throttle.cost.of(n) * float64(span-free) / float64(max(free, span/cleanerShare)))
 }
 
 // pagesDebt is the waiting time that so many newly dirty pages owe to checkpoints.
