@@ -28,8 +28,8 @@ type busyHost struct {
 	cursor          int // where writes in order go on
 }
 
-// busyPatience is how long a burst may take. Nodes give up on a disk after some 15 s.
-const busyPatience = 10 * time.Second
+// A replica leaves the in-sync set if it completes no operation for busyStill. Hosts give a command busyPatience.
+const busyStill, busyPatience = 5 * time.Second, 30 * time.Second
 
 // busyBlock is the content of a number. A third of them compresses, and once more when it is cold.
 func busyBlock(n uint64) []byte {
@@ -82,10 +82,28 @@ func (h *busyHost) send(c *client) {
 		ops.Add(1)
 		c.s.Append(op)
 	}
-	late := time.AfterFunc(busyPatience, func() { p.t.Errorf("a burst stalls: %+v", c.s.Devices()) })
-	defer late.Stop()
+	done := make(chan struct{})
+	defer close(done)
+	go h.watch(c.s, done)
 	c.s.Kick()
 	ops.Wait()
+}
+
+// watch fails the test if the store stands still before a burst is done, or if the burst takes too long.
+func (h *busyHost) watch(s *Store, done <-chan struct{}) {
+	for began := time.Now(); ; {
+		before := s.stats.ops.Load()
+		select {
+		case <-done:
+			return
+		case <-time.After(busyStill):
+		}
+		if ops, took := s.stats.ops.Load()-before, time.Since(began); ops == 0 || busyPatience <= took {
+			h.pool.t.Errorf("a burst stalls after %v, with %d operations in the last %v: %+v", took, ops, busyStill,
+				s.Devices())
+			return
+		}
+	}
 }
 
 // choose returns an operation on n blocks and its change of the model, or nil if the pool does not admit it.
