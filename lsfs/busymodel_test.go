@@ -345,7 +345,7 @@ func (p *busyPool) mustRest() {
 	s := p.s
 	left := tightSegments + p.rng.Int32N(core{s}.levels().goal()-tightSegments)
 	for range 120 {
-		occupy(s, func() bool { return left < s.segs.Free() })
+		takeFree(s, left)
 		time.Sleep(time.Second)
 	}
 	time.Sleep(2 * time.Minute)

@@ -90,15 +90,6 @@ func holdMovers(s *Store) (release func()) {
 	}
 }
 
-// leaveFree takes the free segments of a class, except some.
-func leaveFree(s *Store, class disks.Class, left int32) {
-	s.segs.Change(func() {
-		for s.segs.FreeOf(class) > left {
-			s.segs.TakeOf(class)
-		}
-	})
-}
-
 // pauseCleaner keeps the cleaner from working, in virtual time.
 func pauseCleaner(s *Store) (resume func()) {
 	synctest.Wait()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
+	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -129,21 +130,21 @@ func (e *edge) rest() {
 	}
 }
 
-// takeFree takes free segments out of use, until so many are left.
+// takeFree takes free segments out of use, flash first, until so many are left.
 func takeFree(s *Store, left int32) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for s.segs.Free() > left {
-		s.segs.Take(s.segs.LogClass())
-	}
+	occupy(s, s.segs.LogClass(), func() bool { return s.segs.Free() > left })
 }
 
-// occupy takes free segments out of use while more returns true, flash first. Unlike those of takeFree they do not
-// count as segments of the log.
-func occupy(s *Store, more func() bool) {
+// leaveFree is takeFree for the segments of one class.
+func leaveFree(s *Store, class disks.Class, left int32) {
+	occupy(s, class, func() bool { return s.segs.FreeOf(class) > left })
+}
+
+// occupy takes free segments out of use while more returns true, those of a class first.
+func occupy(s *Store, first disks.Class, more func() bool) {
 	s.segs.Change(func() {
 		for more() {
-			s.segs.Open(s.segs.Take(s.segs.LogClass()), streamCold)
+			s.segs.Open(s.segs.Take(first), streamCold) // else it would count as the log's
 		}
 	})
 }

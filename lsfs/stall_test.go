@@ -211,7 +211,7 @@ func TestCleanerReadsNothingInVain(t *testing.T) {
 		if err := mover.out[0].open(); err != nil {
 			t.Fatal(err)
 		}
-		occupy(s, func() bool { return s.fitsMoves(movesLeast, longSegment) })
+		occupy(s, disks.Flash, func() bool { return s.fitsMoves(movesLeast, longSegment) })
 		n := withBlocks(s, disks.Capacity)[0]
 		before, room := s.segs.At(n).Live(), core{s}.roomToClean(n)
 		if mover.empty(n, toDrain); !room || s.segs.At(n).Live() == before {

@@ -46,7 +46,7 @@ func TestThrottleShortensBatches(t *testing.T) {
 		e := newEdgeOn(t, newTiersOf(t, longSegment, 140*longSegment), 4096, 0)
 		defer holdMovers(e.Store)()
 		e.throttle.cost.note(time.Second, 1<<20)
-		occupy(e.Store, func() bool { return e.segs.Free() >= e.reserve()+e.span()/2 })
+		takeFree(e.Store, e.reserve()+e.span()/2-1)
 		e.queueWrite(0, 1) // sets the price
 		e.mustCommit()
 		began := time.Now()

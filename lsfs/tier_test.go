@@ -91,7 +91,7 @@ func TestDemotionRests(t *testing.T) {
 		e := newEdgeOn(t, r, 480, 0.02)
 		slowFlushes(r.disks["flash"])
 		for range 30 {
-			occupy(e.Store, func() bool { return ofFlash(e.segs, flashEasy)/2 < e.segs.FreeOf(disks.Flash) })
+			leaveFree(e.Store, disks.Flash, ofFlash(e.segs, flashEasy)/2)
 			time.Sleep(time.Second)
 		}
 		before := e.Checkpoints()
