@@ -57,7 +57,7 @@ func (c *mover) begin(n uint32, why purpose) (taken bool) {
 // finish empties the segment that begin has taken.
 func (c *mover) finish(n uint32, why purpose) {
 	if c.stage == nil {
-		c.stage = device.AlignedBuffer(int(min(cleanStage, c.segs.Bytes)))
+		c.stage = device.AlignedBuffer(int(stageBytes(c.segs.Bytes)))
 	}
 	seg := c.segs.At(n)
 	defer c.segs.Change(func() {

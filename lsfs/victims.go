@@ -128,6 +128,6 @@ func moveCost(seg *disks.Segment, size uint32) float64 {
 
 // padding is the bytes that a mover leaves empty in a segment: about a page for each write, and a short rest.
 func padding(size uint32) uint32 {
-	stage := min(cleanStage, size)
+	stage := stageBytes(size)
 	return (size/stage+1)*format.PageSize + stage/minTail
 }
