@@ -4,7 +4,6 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
-	"runtime"
 	"strings"
 	"time"
 
@@ -22,7 +21,7 @@ func full(args []string) error {
 	f.Float64Var(&p.percent, "fill", 97, "percent of what is usable")
 	f.DurationVar(&p.length, "time", time.Minute, "of each measurement, and of the writes before it")
 	_ = f.Parse(args)
-	runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + 8) // each disk that sleeps takes one
+	addProcessors()
 	fmt.Println("| rotating disks | KiB of a write | MiB/s | p99, ms | longest, ms | written per byte stored |")
 	fmt.Println("|" + strings.Repeat(" ---: |", 6))
 	for _, row := range []struct{ rotating, blocks int }{{0, 64}, {1, 16}, {4, 64}} {
@@ -58,8 +57,7 @@ func (p *fullPool) withPool(rotating int, measure func() error) error {
 }
 
 func (p *fullPool) disk(n int, file device.Device) device.Device {
-	p.paced[n] = devicetest.Pace(file)
-	p.paced[n].Sleep = sleepExactly
+	p.paced[n] = paceExactly(file)
 	return p.paced[n]
 }
 
@@ -76,9 +74,9 @@ func (p *fullPool) row(blocks int) error {
 		}
 	}
 	overwrite(func() bool { return places*8/5 <= writes })
-	p.paced[0].Set(450<<20, 50*time.Microsecond)
+	p.paced[0].Set(flashMiB<<20, flashFlush)
 	for _, d := range p.paced[1:] {
-		d.Set(150<<20, rotation)
+		d.Set(rotatingMiB<<20, rotation)
 		d.SetSeek(rotation)
 	}
 	began := time.Now()

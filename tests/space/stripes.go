@@ -5,12 +5,9 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
-	"runtime"
 	"slices"
 	"strings"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/device"
@@ -22,11 +19,11 @@ func stripes(args []string) error {
 	f := flag.NewFlagSet("stripes", flag.ExitOnError)
 	var s striped
 	f.StringVar(&s.dir, "dir", "/dev/shm", "directory of the pool, far faster than its disks together")
-	f.Int64Var(&s.rate, "mib", 450, "MiB that a disk transfers in a second")
-	f.DurationVar(&s.flush, "flush", 50*time.Microsecond, "time of a flush")
+	f.Int64Var(&s.rate, "mib", flashMiB, "MiB that a disk transfers in a second")
+	f.DurationVar(&s.flush, "flush", flashFlush, "time of a flush")
 	f.DurationVar(&s.length, "time", 2*time.Second, "of each measurement, and of the writes before it")
 	_ = f.Parse(args)
-	runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + 8) // each disk that sleeps takes one; real writes are asynchronous
+	addProcessors()
 	fmt.Println("| disks | 1 MiB in flight | 16 MiB | 4K at random, 32 in flight | 512 | 64K at random, " +
 		"after long use | its p99, ms | garbage |")
 	fmt.Println("|" + strings.Repeat(" ---: |", 8))
@@ -61,16 +58,9 @@ func (s *striped) withPool(disks int64) error {
 }
 
 func (s *striped) disk(_ int, file device.Device) device.Device {
-	paced := devicetest.Pace(file)
-	paced.Sleep = sleepExactly
+	paced := paceExactly(file)
 	s.paced = append(s.paced, paced)
 	return paced
-}
-
-// sleepExactly sleeps in a system call. A timer of Go may take a millisecond longer.
-func sleepExactly(d time.Duration) {
-	for left := unix.NsecToTimespec(int64(d)); d > 0 && unix.Nanosleep(&left, &left) == unix.EINTR; {
-	}
 }
 
 func (s *striped) row() error {

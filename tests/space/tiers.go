@@ -23,7 +23,7 @@ func tiers(args []string) error {
 	dir := f.String("dir", "/dev/shm", "directory of the pool, far faster than its disks together")
 	f.Int64Var(&t.flash, "flash-gib", 6, "size of the flash; the capacity disks together have six times as much")
 	f.Int64Var(&t.disks, "disks", 4, "capacity disks")
-	f.Int64Var(&t.rate, "mib", 150, "MiB that a capacity disk transfers in a second")
+	f.Int64Var(&t.rate, "mib", rotatingMiB, "MiB that a capacity disk transfers in a second")
 	f.DurationVar(&t.length, "time", 10*time.Second, "of each measurement, and of the writes before it")
 	_ = f.Parse(args)
 	fmt.Println("| load | MiB/s | p99, ms | longest, ms | log on capacity | checkpoints for each GiB | garbage |")
@@ -45,9 +45,6 @@ type tiered struct {
 	load            *load
 	blocks, written uint64
 }
-
-// rotation is the time of a seek, and of a flush: a turn of a disk with 7,200 rpm.
-const rotation = 8 * time.Millisecond
 
 // withPool makes a pool for some rows.
 func (t *tiered) withPool(parent string, rows func() error) error {
