@@ -36,7 +36,7 @@ type cleaner struct {
 	// Used by the cleaner's goroutine only.
 	crew  crew
 	stall stall
-	last  time.Time // end of the last segment's cleaning, or of the last pause
+	last  time.Time // when clean last returned, or catchUp began
 	vain  int       // checkpoints since a segment was emptied or became free
 	ops   int64     // operations at the last tick
 	ahead time.Time // cleanAhead does nothing earlier

@@ -10,7 +10,7 @@ import (
 // to the rate of one disk, however many the pool has.
 //
 // The helpers are movers with a goroutine and open segments of their own. They compress only the remains of groups
-// anew, to leave the processors to hosts. They stop short of the reserve, because the limits in limits.go allow
+// anew, to leave the processors to hosts. They stop short of the reserve, because its size (limits.go) allows
 // for one mover. All other segments are emptied by the first mover, on the cleaner's goroutine, which owns the crew.
 //
 // In a pool of flash, helpers share the disks with the log. So they work only when so few segments are free that the

@@ -136,9 +136,9 @@ func (t *Segments) quarantine(n uint32, cut uint64) {
 	}
 }
 
-// EndQuarantine frees segments that entered quarantine at a cut before the one that is durable now. It takes the
-// lock itself. It ends when halted returns true: then a count of references was too low, and no segment is reused until
-// all counts are verified.
+// EndQuarantine frees the segments that were quarantined before the cut of checkpoint number, which is now durable. It
+// takes the lock itself. It stops when halted returns true: then a count of references was too low, and no segment is
+// reused until all counts are verified.
 //
 // LIVE: neither this checkpoint nor the one before names them, replay from either begins behind them, and no reader
 // uses them.
