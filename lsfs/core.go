@@ -132,6 +132,9 @@ func (c core) fetchEntries(list []BID) {
 	}
 }
 
+// seeksQueued is the number of reads that a transfer waits for at a rotating disk.
+func (c core) seeksQueued(d *disks.Disk) int { return c.seeker.queued(c.segs, d) }
+
 // turnover rises by one whenever a sixteenth of the frames have got pages from the devices.
 func (c core) turnover() int64 { return 16 * c.pg.Reads() / int64(c.pg.Frames()) }
 

@@ -23,6 +23,7 @@ func (c *mover) empty(n uint32, why purpose) {
 // route says where the blocks of a segment go, and in which form.
 type route struct {
 	capacity bool // to a capacity disk
+	hurried  bool // hosts or a drain wait for the mover
 	squeeze  bool // they are compressed anew
 	unpacked bool // they have not been compressed anew so far
 }
@@ -32,7 +33,8 @@ func routeOf(segs *disks.Segments, n uint32, why purpose, l levels) (r route) {
 	from := segs.At(n).Stream()
 	r.capacity = why == toDemote || why == toMakeWay ||
 		segs.ActiveOf(disks.Flash) > 0 && segs.ClassOf(n) == disks.Capacity
-	r.squeeze = !l.low() && !why.hurried() && (why == toPack || from >= streamCold || r.capacity)
+	r.hurried = l.low() || why.hurried()
+	r.squeeze = !r.hurried && (why == toPack || from >= streamCold || r.capacity)
 	r.unpacked = from < streamPacked
 	return r
 }
@@ -82,6 +84,8 @@ func (c *mover) finish(n uint32, why purpose) {
 		err = c.contents(n)
 	}
 	unread := c.from.failure() != nil
+	// After an error too: a gap would hide the later commits of the open segment. A failed write stops the store.
+	_ = c.to.send()
 	c.releaseHead()
 	clear(c.moves)
 	clear(c.placed)
@@ -116,7 +120,7 @@ func (c *mover) finish(n uint32, why purpose) {
 func (c *mover) read(n uint32) error {
 	c.takeHead(n)
 	defer c.releaseHead()
-	if damage := c.from.read(n); damage != nil {
+	if damage := c.from.read(n, c.transferBytes(n)); damage != nil {
 		return c.core.report(damage)
 	}
 	return nil

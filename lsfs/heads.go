@@ -40,3 +40,13 @@ func (c *mover) releaseHead() {
 		c.head = nil
 	}
 }
+
+// transferBytes is how much a mover reads or writes of a segment at a time. That is a MiB, so that reads of hosts get
+// in between. But at a rotating disk each transfer waits for all reads before it. So a mover in a hurry transfers a MiB
+// for each of these reads. A MiB takes as long as a seek: the mover gets up to half of the disk's time.
+func (c *mover) transferBytes(segment uint32) int {
+	if !c.hurried {
+		return cleanStage
+	}
+	return max(c.core.seeksQueued(c.segs.DiskOf(segment)), 1) * cleanStage
+}

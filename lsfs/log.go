@@ -18,7 +18,7 @@ const (
 	// them share a flush. More than that only adds latency. The bound is never above a quarter of a segment. An
 	// operation above it gets a commit of its own.
 	commitTarget = 4 << 20
-	// cleanStage bounds one write of the cleaner, which appends to streams beside the log.
+	// cleanStage bounds one commit of the cleaner, which appends to streams beside the log.
 	cleanStage = 1 << 20
 	// OpBytesMax bounds the stored bytes of one operation, because an operation never spans two commits. In pools with
 	// small segments the bound is half a segment.

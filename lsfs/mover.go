@@ -66,6 +66,7 @@ type moverStore interface {
 	entry(b BID, e *format.Entry, f func()) (alive bool, err error)
 	fetchEntries(list []BID)
 	turnover() int64
+	seeksQueued(d *disks.Disk) int
 	rewritePage(id uint32, at format.Addr, stored []byte) error
 	rewriteDirectory(j int, at format.Addr)
 	fitsMoves(blocks, bytes int) bool
@@ -220,6 +221,7 @@ func (c *mover) write() error {
 		m.data = nil
 	}
 	c.takeHead(c.to.segment)
+	c.to.join(c.transferBytes(c.to.segment))
 	if _, err := c.to.extend(c.stage, movesAt(len(c.moves))-format.CommitHeaderSize, payload,
 		off-payload); err != nil {
 		return err

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
+	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/lsfs/format"
 )
@@ -24,6 +25,7 @@ type outlet struct {
 	bytes      float64
 	moved      int      // blocks that a mover has written
 	unflushed  []uint32 // segments written to since the last flush
+	joined     []byte   // the last commits before offset, which are not written yet (see join); nil: none
 }
 
 func (st *outlet) init(r *room, log *logWriter, kind uint8) {
@@ -164,22 +166,57 @@ func (st *outlet) extend(buf []byte, recordBytes, payloadOff, payloadLen int) (f
 		xorPage(buf[total-format.PageSize:], buf)
 	}
 	base := format.MakeAddr(st.segment, st.offset)
-	d, off := s.segs.Locate(base)
-	if err := d.WriteAt(buf[:total], off); err != nil {
-		st.log.store.poison(fmt.Errorf("write segment %d: %w", st.segment, err))
-		return 0, st.log.store.Failure()
-	}
 	if n := len(st.unflushed); n == 0 || st.unflushed[n-1] != st.segment {
 		st.unflushed = append(st.unflushed, st.segment)
 	}
 	st.offset += uint32(total)
 	st.room.rests[st.account].Add(-int64(total))
 	st.log.stats.logBytes.Add(int64(total))
+	if st.joined == nil {
+		return base, st.writeLast(buf[:total])
+	}
+	if st.joined = append(st.joined, buf[:total]...); cap(st.joined)-len(st.joined) < cleanStage {
+		return base, st.send()
+	}
 	return base, nil
+}
+
+// join makes the next commits share one write of up to so many bytes, unless they already share one. None of them may
+// be longer than cleanStage. The caller calls send or sync before the segment is sealed.
+func (st *outlet) join(bytes int) {
+	if bytes = min(bytes, int(st.rest())); st.joined == nil && 2*cleanStage <= bytes {
+		st.joined = device.AlignedBuffer(bytes)[:0]
+	}
+}
+
+// send writes the commits that were joined.
+func (st *outlet) send() error {
+	commits := st.joined
+	defer device.FreeAligned(commits)
+	if st.joined = nil; len(commits) == 0 {
+		return nil
+	}
+	return st.writeLast(commits)
+}
+
+// writeLast writes the bytes before the offset of the open segment.
+func (st *outlet) writeLast(p []byte) error {
+	if err := st.log.store.Failure(); err != nil {
+		return err
+	}
+	d, off := st.s.segs.Locate(format.MakeAddr(st.segment, st.offset-uint32(len(p))))
+	if err := d.WriteAt(p, off); err != nil {
+		st.log.store.poison(fmt.Errorf("write segment %d: %w", st.segment, err))
+		return st.log.store.Failure()
+	}
+	return nil
 }
 
 // sync makes durable all that was written to the stream. An error is never retried.
 func (st *outlet) sync() error {
+	if err := st.send(); err != nil {
+		return err
+	}
 	for _, n := range st.unflushed {
 		d, _ := st.s.segs.Locate(format.MakeAddr(n, 0))
 		if err := d.Flush(); err != nil {

@@ -52,6 +52,14 @@ func (k *seeker) rotating(segs *disks.Segments) []*disks.Disk {
 	return slices.DeleteFunc(found, func(d *disks.Disk) bool { return d == nil })
 }
 
+// queued is the number of reads that wait for the seeks of a rotating disk. A single one counts as none.
+func (k *seeker) queued(segs *disks.Segments, d *disks.Disk) int {
+	if n := d.Readers(); d.Class == disks.Capacity && 1 < n && k.of(d).rotates(segs) {
+		return n
+	}
+	return 0
+}
+
 // read performs the batch of a context, whose reads are in the order of their addresses. Only copies are read in spans:
 // a host would wait for their buffers, and for bad sectors in their gaps.
 func (k *seeker) read(rc *readContext) (err error) {

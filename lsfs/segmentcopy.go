@@ -31,12 +31,12 @@ const (
 	omittedLeast = 7
 )
 
-// read reads a segment. It reads in parts, so that reads of hosts get in between. It returns damage if too many pages
-// are unreadable.
+// read reads a segment. It reads in parts, so that reads of hosts get in between: on a capacity disk of so many bytes.
+// It returns damage if too many pages are unreadable.
 //
 // Reads and writes of 128 KiB with pauses between them were tried, here and in checkpoints. A host's write that meets
 // one waits less, but many more writes meet one: hosts with few writes under way lose up to an eighth of their rate.
-func (c *segmentCopy) read(n uint32) *CorruptError {
+func (c *segmentCopy) read(n uint32, part int) *CorruptError {
 	if c.buf == nil {
 		c.buf, c.omitted = device.AlignedBuffer(int(c.segs.Bytes)), make([]bool, c.segs.Bytes/format.PageSize)
 	}
@@ -44,7 +44,8 @@ func (c *segmentCopy) read(n uint32) *CorruptError {
 	c.around = newSkipper(c.segs, format.MakeAddr(n, 0))
 	clear(c.omitted)
 	if c.segs.DiskOf(n).Class == disks.Capacity {
-		c.around.readAll(c.buf) // gaps spare a rotating disk nothing, and it would hold up other reads of c.reads
+		// Gaps spare a rotating disk nothing, and it would hold up other reads of c.reads.
+		c.around.readAll(c.buf, c.around.off, part)
 		return c.failure()
 	}
 	c.omitGraves()

@@ -14,7 +14,7 @@ const unreadableMost = 16
 // skips up to unreadableMost unreadable pages, and returns the error of the last one. ok is false if there are more.
 func readAround(segs *disks.Segments, start format.Addr, buf []byte) (damage *CorruptError, ok bool) {
 	k := newSkipper(segs, start)
-	k.readAll(buf)
+	k.readAll(buf, k.off, fillPart)
 	return k.damage, k.ok()
 }
 
@@ -34,11 +34,16 @@ func newSkipper(segs *disks.Segments, start format.Addr) skipper {
 	return skipper{segs: segs, start: start, device: d, off: off}
 }
 
-// readAll fills buf from start on, unless too many pages are unreadable.
-func (k *skipper) readAll(buf []byte) {
-	for at := 0; at < len(buf) && k.ok(); at += fillPart {
-		if part, off := buf[at:min(at+fillPart, len(buf))], k.off+int64(at); k.device.ReadAt(part, off) != nil {
-			readByPage(k.device, part, off, k.skip)
+// readAll fills buf from an offset of the device on, so many bytes at a time, unless too many pages are unreadable. It
+// reads only the MiB with a bad sector page by page.
+func (k *skipper) readAll(buf []byte, off int64, bytes int) {
+	for at := 0; at < len(buf) && k.ok(); at += bytes {
+		switch part, from := buf[at:min(at+bytes, len(buf))], off+int64(at); {
+		case k.device.ReadAt(part, from) == nil:
+		case fillPart < len(part):
+			k.readAll(part, from, fillPart)
+		default:
+			readByPage(k.device, part, from, k.skip)
 		}
 	}
 }

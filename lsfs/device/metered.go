@@ -119,6 +119,9 @@ func (m *Metered) Reading() (yes bool, number uint64) {
 	return m.reading.Load() > 0, uint64(m.reads.ops.Load())
 }
 
+// Readers is the number of reads under way.
+func (m *Metered) Readers() int { return int(m.reading.Load()) }
+
 // Holes reports whether a part of [off, off+n) of a file was never written; false where that is not
 // known.
 func (m *Metered) Holes(off, n int64) bool {
