@@ -6,6 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/twinsan/twinsan/dedup"
+	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
 	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/vol"
@@ -30,6 +32,36 @@ func TestWritesOutlastFlash(t *testing.T) {
 		mustRead(t, v, blocks, noise)
 		mustCheck(t, s)
 		mustClose(t, s)
+	})
+}
+
+// TestLogStaysOnFlash: hosts with long batches are slowed to a capacity disk that takes less than a batch in each
+// flashStep.
+func TestLogStaysOnFlash(t *testing.T) {
+	oneClient(t)
+	synctest.Test(t, func(t *testing.T) {
+		const segment, batch = 4 << 20, 1 << 20 / dedup.BlockSize
+		r, seen := newTiersOf(t, segment, 200*segment, 200*segment), &spindles{}
+		r.cfg.OpenDevice = func(path string) (device.Device, error) {
+			d, err := r.open(path)
+			if path == "flash" {
+				return d, err
+			}
+			paced := devicetest.Pace(d)
+			paced.Set(6<<20, time.Millisecond)
+			return &watchedSpindle{Device: paced, all: seen}, err
+		}
+		e := newEdgeOn(t, r, dedup.BlockSize, 0.1)
+		leaveFree(e.Store, disks.Flash, 8)
+		for end := e.used + 100*batch; e.used < end; e.mustCommit() {
+			for range 8 {
+				e.queueWrite(e.used, batch/8)
+				e.used += batch / 8
+			}
+		}
+		if n := seen.logged.Load(); n > 0 {
+			t.Errorf("%d commits went to capacity", n)
+		}
 	})
 }
 

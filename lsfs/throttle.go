@@ -42,9 +42,10 @@ const (
 	cleanerShare = 16
 	// pagesMost is the bound for pagesDebt. If that is not enough, operations stop (overloaded).
 	pagesMost = 20 * time.Millisecond
-	// flashMost is the bound for flashDebt: the largest batch then goes at 40 MiB/s. If the capacity disks are slower
-	// still, the log goes there. Holding hosts back further was tried, and doubled their p99.
-	flashMost = 100 * time.Millisecond
+	// flashStep is the bound for flashDebt: the largest batch then goes at 40 MiB/s. Holding hosts back further right
+	// away was tried, and doubled their p99. But reads may leave demotion less than that rate, and the log would wait
+	// behind them too. So in the last quarter of the span the bound grows, to flashSteps times as much.
+	flashStep, flashSteps = 100 * time.Millisecond, 5
 	// costUsual is the nanoseconds for a byte where nothing is measured: 200 MB/s. costMost is 1 MB/s.
 	costUsual, costMost = 5, 1000
 )
@@ -116,13 +117,15 @@ func (r *room) flashShort() bool {
 
 // flashDebt is the waiting time that n bytes of log owe to demotion. Without it the log would go on to a capacity disk,
 // where each commit takes a turn of the disk and keeps demotion from writing in order. The last quarter of the
-// span is kept for the pages of checkpoints.
+// span is meant for the pages of checkpoints.
 func (r *room) flashDebt(n int64) time.Duration {
 	if !r.flashShort() {
 		return 0
 	}
 	span, free := float64(max(r.flashSpan.Load(), 1)), float64(r.state.segs.FreeOf(disks.Flash))
-	return min(time.Duration(costUsual*float64(n)*max(span-free, 0)/max(free-span/4, span/64)), flashMost)
+	owed := costUsual * float64(n) * max(span-free, 0) / max(free-span/4, span/64)
+	steps := max(1, min(span/4/free, flashSteps))
+	return time.Duration(min(owed, steps*float64(flashStep)))
 }
 
 // cleanCost is the time that the cleaner takes to gain a byte, over its last segments. The times at which segments
