@@ -1,10 +1,14 @@
 package main
 
 import (
+	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"math/rand/v2"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twinsan/twinsan/dedup"
@@ -22,10 +26,11 @@ func full(args []string) error {
 	f.DurationVar(&p.length, "time", time.Minute, "of each measurement, and of the writes before it")
 	_ = f.Parse(args)
 	addProcessors()
-	fmt.Println("| rotating disks | KiB of a write | MiB/s | p99, ms | longest, ms | written per byte stored |")
-	fmt.Println("|" + strings.Repeat(" ---: |", 6))
-	for _, row := range []struct{ rotating, blocks int }{{0, 64}, {1, 16}, {4, 64}} {
-		if err := p.withPool(row.rotating, func() error { return p.row(row.blocks) }); err != nil {
+	fmt.Println("| rotating disks | KiB of a write | readers | MiB/s | p99, ms | longest, ms " +
+		"| written per byte stored | reads a second |")
+	fmt.Println("|" + strings.Repeat(" ---: |", 8))
+	for _, row := range []struct{ rotating, blocks, readers int }{{0, 64, 0}, {1, 16, 0}, {1, 16, 8}, {4, 64, 0}} {
+		if err := p.withPool(row.rotating, func() error { return p.row(row.blocks, row.readers) }); err != nil {
 			return err
 		}
 	}
@@ -61,8 +66,9 @@ func (p *fullPool) disk(n int, file device.Device) device.Device {
 	return p.paced[n]
 }
 
-// row fills and ages the pool at the speed of RAM. Then it measures 32 writes in flight, each of so many blocks.
-func (p *fullPool) row(blocks int) error {
+// row fills and ages the pool at the speed of RAM. Then it measures 32 writes in flight, each of so many blocks,
+// beside so many readers.
+func (p *fullPool) row(blocks, readers int) error {
 	l, writes, rng := newPlainLoad(&p.pool, 32, blocks), uint64(0), rand.New(rand.NewPCG(1, 1))
 	for ; 100*p.pool.fill() < p.percent && l.failed == nil && l.refused == 0; writes++ {
 		l.write(writes*uint64(blocks), writes+1)
@@ -79,17 +85,40 @@ func (p *fullPool) row(blocks int) error {
 		d.Set(rotatingMiB<<20, rotation)
 		d.SetSeek(rotation)
 	}
+	var reads atomic.Int64
+	stopReads := p.readAtRandom(readers, places*uint64(blocks), &reads)
 	began := time.Now()
 	overwrite(func() bool { return p.length < time.Since(began) })
 	began, before := time.Now(), p.pool.Stats()
+	reads.Store(0)
 	overwrite(func() bool { return p.length < time.Since(began) })
-	after := p.pool.Stats()
+	after, seconds := p.pool.Stats(), time.Since(began).Seconds()
 	stored := float64(after.StoredBytes - before.StoredBytes)
-	fmt.Printf("| %d | %d | %.0f | %.0f | %.0f | %.1f |\n", len(p.paced)-1, 4*blocks,
-		stored/(1<<20)/time.Since(began).Seconds(), ms(l.percentile(0.99)), ms(l.percentile(1)),
-		float64(after.LogBytes-before.LogBytes)/stored)
+	fmt.Printf("| %d | %d | %d | %.0f | %.0f | %.0f | %.1f | %.0f |\n", len(p.paced)-1, 4*blocks, readers,
+		stored/(1<<20)/seconds, ms(l.percentile(0.99)), ms(l.percentile(1)),
+		float64(after.LogBytes-before.LogBytes)/stored, float64(reads.Load())/seconds)
+	err := stopReads()
 	if l.wait(); l.refused > 0 {
 		return fmt.Errorf("%d writes were refused: choose a lower -fill", l.refused)
 	}
-	return l.failed
+	return errors.Join(l.failed, err)
+}
+
+// readAtRandom starts readers of single blocks, which count their reads until stop is called.
+func (p *fullPool) readAtRandom(readers int, blocks uint64, reads *atomic.Int64) (stop func() error) {
+	var stopped atomic.Bool
+	var all sync.WaitGroup
+	failed := make([]error, readers)
+	for i := range readers {
+		all.Go(func() {
+			for buf := make([]byte, dedup.BlockSize); !stopped.Load() && failed[i] == nil; reads.Add(1) {
+				failed[i] = p.pool.volume.Read(context.Background(), rand.Uint64N(blocks)*dedup.BlockSize, buf)
+			}
+		})
+	}
+	return func() error {
+		stopped.Store(true)
+		all.Wait()
+		return errors.Join(failed...)
+	}
 }
