@@ -62,6 +62,7 @@
 //	admit.go reserve.go budget.go  whether an operation fits; room kept for volumes; RAM for metadata
 //	yield.go                     pauses of background work
 //	tenant.go lost.go            what package disks asks when the list of devices changes; devices that were given up
+//	repairroom.go                which repairs may take the last room
 //	lastroom.go startroom.go     what a full pool refuses; the free segments that a start needs
 //	resolve.go spots.go          from blocks of a volume to their places: for a read; for a tour
 //	volumes.go snapshot.go read.go versions.go repair.go extents.go pin.go devices.go  what callers see

@@ -1,7 +1,6 @@
 package lsfs
 
 import (
-	"slices"
 	"time"
 
 	"github.com/twinsan/twinsan/lsfs/disks"
@@ -25,7 +24,7 @@ func (s *Store) roomToMove(moves []move) error {
 		}
 	}
 	full := !s.fitsMoves(len(moves), logged) && (len(moves) != 1 || logged > 0 || !s.roomToLog())
-	if full && logged > 0 && leavesBad(s.segs, moves) {
+	if full && logged > 0 && s.granted(moves) {
 		full = !s.fitsRepairs(len(moves), logged)
 	}
 	if lost != nil {
@@ -41,20 +40,6 @@ func (s *Store) roomToMove(moves []move) error {
 		return errNoRoom
 	}
 	return nil
-}
-
-// leavesBad says whether all blocks come from bad segments that can be used again when they are empty.
-func leavesBad(segs *disks.Segments, moves []move) (yes bool) {
-	segs.Inspect(func() {
-		yes = !slices.ContainsFunc(moves, func(m move) bool { return !keptByDamage(segs, m.old.Segment()) })
-	})
-	return yes
-}
-
-// keptByDamage says whether a segment would yield room if its data could be moved. The caller has Store.mu.
-func keptByDamage(segs *disks.Segments, n uint32) bool {
-	d := segs.DiskOf(n)
-	return d != nil && d.InUse() && segs.At(n).Bad() && segs.At(n).Used() > 0
 }
 
 // runMoves stores blocks at new places. Blocks that changed since they were read

@@ -46,6 +46,8 @@ type refetchStore interface {
 	rewriteMetadata(in func(segment uint32) bool) error
 	checkpoint() error
 	short() bool
+	roomForRepairs() bool
+	grant(bad []uint32) (chosen []uint32)
 	health
 }
 
@@ -86,7 +88,7 @@ func (k *refetcher) attempts(ctx context.Context) {
 		}
 		began := time.Now()
 		k.fetched = 0
-		err := k.empty(ctx, k.due())
+		err := k.attempt(ctx)
 		k.took = time.Since(began)
 		if ctx.Err() != nil || k.store.Failure() != nil {
 			return
@@ -108,6 +110,19 @@ func (k *refetcher) attempts(ctx context.Context) {
 		least = min(2*least, refetchLate)
 		pause = max(least, refetchIdle*k.took)
 	}
+}
+
+// attempt empties the segments that are due. In a full pool it first takes those for which the last room suffices: they
+// make room for the next attempt.
+func (k *refetcher) attempt(ctx context.Context) error {
+	due := k.due()
+	if !k.store.roomForRepairs() {
+		err := k.empty(ctx, k.store.grant(due))
+		if k.store.grant(nil); err != nil || k.fetched > 0 {
+			return err
+		}
+	}
+	return k.empty(ctx, due)
 }
 
 // due lists the bad segments that are in use and get another attempt.

@@ -242,13 +242,21 @@ func TestRefetchAgain(t *testing.T) {
 const pinnedBlocks, pinnedApart = 8000, 16
 
 // newPinned returns a pool in which all segments of blocks are bad, and have had their attempt while the other node was
-// away. That node is back now.
+// away. That node is back now. The blocks of each segment come from all over the volume.
 func newPinned(t *testing.T) (*rig, *Store) {
 	r := newRig(t, 1, 96<<20)
 	r.format(1 << 20)
 	r.cfg.ScrubInterval = -1
 	s := r.start()
-	poured(t, s, pinnedBlocks)
+	mustCreate(t, s, 1, pinnedBlocks)
+	c := newClient(t, s)
+	for i, run := range testRand(1).Perm(pinnedBlocks / pinnedApart) {
+		var data []byte
+		for k := range pinnedApart {
+			data = append(data, noise(uint64(run*pinnedApart+k))...)
+		}
+		c.must(c.write(1, vol.Seq(i+1), vol.BlockNo(run*pinnedApart), data))
+	}
 	if err := errors.Join(core{s}.turnTheLog(), s.checkpoint(), s.checkpoint()); err != nil {
 		t.Fatal(err)
 	}
@@ -258,12 +266,19 @@ func newPinned(t *testing.T) (*rig, *Store) {
 		r.disks["disk0"].FlipBit(off, 3)
 		spoilt = append(spoilt, addrOf(t, s, no).Segment())
 	}
+	slices.Sort(spoilt)
 	for _, n := range slices.Compact(spoilt) {
 		s.rooms().cleaner.empty(n, toClean)
 	}
 	time.Sleep(5 * refetchLate)
 	s.setBlockDonor(pouredByPlace)
 	return r, s
+}
+
+func takeRoomOfMoves(s *Store) {
+	for s.fitsMoves(1, dedup.BlockSize) {
+		takeFree(s, s.segs.Free()-1)
+	}
 }
 
 func mustUnpin(t *testing.T, s *Store) {
@@ -282,8 +297,20 @@ func TestRefetchInLastRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, s := newPinned(t)
 		defer mustClose(t, s)
-		for s.fitsMoves(1, dedup.BlockSize) {
-			takeFree(s, s.segs.Free()-1)
+		takeRoomOfMoves(s)
+		mustUnpin(t, s)
+	})
+}
+
+// TestScrubLeavesLastRoom: the repairs of a scrub, which may free no segment, do not take that room.
+func TestScrubLeavesLastRoom(t *testing.T) {
+	oneClient(t)
+	synctest.Test(t, func(t *testing.T) {
+		_, s := newPinned(t)
+		defer mustClose(t, s)
+		takeRoomOfMoves(s)
+		if last := mustScrub(t, s); last.Damaged == 0 || last.Repaired > 0 {
+			t.Errorf("the scrub: %+v", last)
 		}
 		mustUnpin(t, s)
 	})

@@ -1,0 +1,58 @@
+package lsfs
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/twinsan/twinsan/dedup"
+	"github.com/twinsan/twinsan/lsfs/disks"
+)
+
+// Repairs have one segment of room that moves may not take (repairSegments). That room comes back only when a bad
+// segment loses its last block. Repairs go in the order of the maps, so after random writes they would use it up and
+// leave a few blocks in each segment. Therefore only some segments are granted this room: those that it can empty.
+
+// roomForRepairs says whether repairs can go on without a grant.
+func (r *room) roomForRepairs() bool {
+	return r.fitsMoves(storedTogether, storedTogether*dedup.BlockSize)
+}
+
+// grant chooses among bad segments those with the least data, as many as the room for repairs can take. It replaces the
+// earlier choice, and returns the new one.
+func (r *room) grant(bad []uint32) (chosen []uint32) {
+	segs, used := r.state.segs, map[uint32]int64{}
+	segs.Inspect(func() {
+		for _, n := range bad {
+			if keptByDamage(segs, n) {
+				chosen, used[n] = append(chosen, n), int64(segs.At(n).Used())
+			}
+		}
+	})
+	slices.SortFunc(chosen, func(a, b uint32) int { return cmp.Compare(used[a], used[b]) })
+	var bytes int64
+	for i, n := range chosen {
+		// An eighth more is for the records of the commits.
+		if bytes += used[n]; !r.fitsRepairs(int(r.movedPages(bytes)), int(bytes+bytes/8)) {
+			chosen = chosen[:i]
+			break
+		}
+	}
+	slices.Sort(chosen)
+	r.grants.Store(&chosen)
+	return chosen
+}
+
+// granted says whether all blocks come from segments that grant has chosen.
+func (r *room) granted(moves []move) bool {
+	chosen := r.grants.Load()
+	return chosen != nil && !slices.ContainsFunc(moves, func(m move) bool {
+		_, found := slices.BinarySearch(*chosen, m.old.Segment())
+		return !found
+	})
+}
+
+// keptByDamage says whether a segment would yield room if its data could be moved. The caller has Store.mu.
+func keptByDamage(segs *disks.Segments, n uint32) bool {
+	d := segs.DiskOf(n)
+	return d != nil && d.InUse() && segs.At(n).Bad() && segs.At(n).Used() > 0
+}
