@@ -59,7 +59,7 @@ UNRACED_PACKAGES = $(shell grep -rlE '^func $(UNRACED_PATTERN)' $(PROMPT_PACKAGE
 # The packages that neither the detector nor lint tests.
 PLAIN_PACKAGES   = $(filter-out $(shell $(GO) list -f '{{.Dir}}' $(RACE_PACKAGES) ./tests/edges),$(shell $(GO) list -f '{{.Dir}}' ./...))
 
-.PHONY: help build demo test test-tools test-prompt test-lint test-sim beside lint format vulnerabilities unit race fuzz sim sim-short sim-test sim-race sim-hours ordeal mutants e2e e2e-short e2e-upgrade conformance guest screenshots kills crash models rot bench bench-ha bench-space bench-open bench-budget bench-64t bench-snapshots bench-writes bench-beside bench-tiers bench-stripes bench-full bench-backups bench-corpus soak package package-test manuals install gen clean FORCE
+.PHONY: help build demo test test-tools test-prompt test-lint test-sim beside lint format vulnerabilities unit race fuzz sim sim-short sim-test sim-race sim-hours ordeal mutants e2e e2e-short e2e-upgrade conformance guest screenshots kills crash models models-large rot bench bench-ha bench-space bench-open bench-budget bench-64t bench-snapshots bench-writes bench-beside bench-tiers bench-stripes bench-full bench-backups bench-corpus soak package package-test manuals install gen clean FORCE
 
 ## build: the one binary, bin/twinsan
 build: bin/twinsan
@@ -221,9 +221,15 @@ kills:
 crash:
 	$(GO) test ./lsfs -run '^TestCrashStates$$' -v -timeout 0 -crash.states $(STATES) -crash.first $(FIRST)
 
+MODEL_SEED = $(if $(filter 0,$(SEED)),$(shell date +%s),$(SEED))
+
 ## models: the tests of the store, the random ones with SEEDS seeds from SEED
 models:
-	$(GO) test -tags invariants -timeout 0 ./lsfs -lsfs.seed $(if $(filter 0,$(SEED)),$(shell date +%s),$(SEED)) -lsfs.seeds $(SEEDS)
+	$(GO) test -tags invariants -timeout 0 ./lsfs -lsfs.seed $(MODEL_SEED) -lsfs.seeds $(SEEDS)
+
+## models-large: the model of a busy pool with segments of 4 MiB, SEEDS seeds from SEED (8 GB of RAM)
+models-large:
+	$(GO) test -tags invariants -timeout 0 ./lsfs -run '^TestBusyModel$$' -busy.scale 16 -lsfs.seed $(MODEL_SEED) -lsfs.seeds $(SEEDS)
 
 ## rot: one bit flipped in every 4 KiB of a store of MIB
 rot:

@@ -65,7 +65,7 @@ func (h *busyHost) send(c *client) {
 	var ops sync.WaitGroup
 	p, longest := h.pool, 1<<h.rng.IntN(6)
 	for range 1 + h.rng.IntN(128/longest) {
-		op, change := h.choose(c, 1+h.rng.IntN(longest))
+		op, change := h.choose(c, 1+h.rng.IntN(longest*int(*busyScale)))
 		if op == nil {
 			break
 		}

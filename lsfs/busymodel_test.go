@@ -3,6 +3,7 @@ package lsfs
 import (
 	"context"
 	"errors"
+	"flag"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -19,6 +20,9 @@ import (
 	"github.com/twinsan/twinsan/tests/lab"
 	"github.com/twinsan/twinsan/vol"
 )
+
+// With a busyScale of 16, a segment takes several commits of a mover, as a real one does.
+var busyScale = flag.Int64("busy.scale", 1, "factor for segments, disks and writes of the busy pool; a power of two")
 
 // TestBusyModel has all background work run beside hosts, in virtual time. The pool has several slow disks of random
 // classes, and is a quarter full to overfull. Disks come, leave, fail and are lost, and the power goes at any moment.
@@ -144,7 +148,7 @@ func newBusyPool(t *testing.T, seed uint64) *busyPool {
 		}
 	}
 	p.allow(Format(t.Context(), FormatConfig{Key: testKey, Devices: p.names, Classes: classes,
-		SegmentBytes: format.SegmentMin, OpenDevice: p.open}))
+		SegmentBytes: uint32(*busyScale) * format.SegmentMin, OpenDevice: p.open}))
 	p.s = p.start()
 	const hosts = 3
 	blocks := p.s.Room().Usable * (30 + p.rng.Int64N(110)) / 100 / dedup.BlockSize / hosts
@@ -158,7 +162,7 @@ func newBusyPool(t *testing.T, seed uint64) *busyPool {
 }
 
 func (p *busyPool) newDisk(class disks.Class, mib int64) (path string) {
-	path = p.addDisk(p.rng.Uint64(), mib<<20)
+	path = p.addDisk(p.rng.Uint64(), *busyScale*mib<<20)
 	p.classes.Store(path, class)
 	return path
 }
@@ -231,7 +235,7 @@ func (p *busyPool) disturb() {
 	case k == 0 && len(all) < 6:
 		_, err = s.AddDevice(ctx, p.newDisk(d.Class, 16), disks.NewDisk{Class: d.Class})
 	case k == 1 && len(all) < 6:
-		_, err = s.AddDevice(ctx, p.newDisk(d.Class, max(d.DiskBytes>>20, 16)),
+		_, err = s.AddDevice(ctx, p.newDisk(d.Class, max(d.DiskBytes>>20 / *busyScale, 16)),
 			disks.NewDisk{Class: d.Class, Replaces: d.ID})
 	case k == 2 || k == 3:
 		err = s.DrainDevice(ctx, d.ID)
@@ -279,12 +283,12 @@ func (p *busyPool) failDisk(d disks.Info) {
 	p.resume()
 }
 
-// rot damages blocks, and has a scrub repair them.
+// rot damages one or two blocks of each segment, and has a scrub repair them.
 func (p *busyPool) rot() {
 	p.rotten.Store(true)
 	defer p.rotten.Store(false)
 	p.allow(p.s.WaitScrub(p.t.Context()))
-	rotSome(p.s, p.rig, p.rng)
+	rotSome(p.s, p.rig, p.rng, 40*int(*busyScale))
 	if last := mustScrub(p.t, p.s); last.Lost+last.Counters > 0 {
 		p.t.Errorf("the scrub finds %+v", last)
 	}
@@ -352,7 +356,7 @@ func (p *busyPool) mustRest() {
 	before := s.stats.logBytes.Load()
 	time.Sleep(2 * time.Minute)
 	// A full pool tries again each minute. Blocks may still be demoted, and packed when they become cold.
-	if n := s.stats.logBytes.Load() - before; n > 2*s.Room().Live+32<<20 {
+	if n := s.stats.logBytes.Load() - before; n > 2*s.Room().Live+*busyScale*32<<20 {
 		p.t.Errorf("an idle pool writes %d MiB in two minutes: %+v", n>>20, core{s}.levels())
 	}
 }
@@ -369,9 +373,9 @@ func (p *busyPool) openSlow(path string) (device.Device, error) {
 		return nil, err
 	}
 	paced := devicetest.Pace(unevenDisk{d})
-	paced.Set(16<<20, 200*time.Microsecond)
+	paced.Set(*busyScale*16<<20, 200*time.Microsecond)
 	if class, _ := p.classes.Load(path); class == disks.Capacity {
-		paced.Set(6<<20, 2*time.Millisecond)
+		paced.Set(*busyScale*6<<20, 2*time.Millisecond)
 		paced.SetSeek(time.Millisecond)
 	}
 	return paced, nil

@@ -18,13 +18,13 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// rotSome flips a bit in some stored blocks.
-func rotSome(s *Store, r *rig, rng *rand.Rand) {
+// rotSome flips a bit in one of so many stored blocks.
+func rotSome(s *Store, r *rig, rng *rand.Rand, oneIn int) {
 	hit := map[format.Addr]bool{} // of a group once
 	_ = core{s}.eachEntryPage(nil, func(_ BID, page []byte) {
 		for i := range format.EntriesPerPage {
 			var e format.Entry
-			if format.ParseEntry(format.EntryAt(page, i), &e); e.Addr != 0 && rng.IntN(40) == 0 && !hit[e.Addr] {
+			if format.ParseEntry(format.EntryAt(page, i), &e); e.Addr != 0 && rng.IntN(oneIn) == 0 && !hit[e.Addr] {
 				hit[e.Addr] = true
 				d, off := s.segs.Locate(e.Addr)
 				r.disks[d.Path()].FlipBit(off, rng.Int64N(int64(e.Len)*8))
@@ -191,7 +191,7 @@ func TestModel(t *testing.T) {
 				// Reads would refuse what is damaged until scrub has been there.
 				quiet()
 				s.setBlockDonor(donor)
-				rotSome(s, r, rng)
+				rotSome(s, r, rng, 40)
 				s.StartScrub(true)
 				if err := s.WaitScrub(ctx); err != nil {
 					t.Fatal(err)

@@ -369,7 +369,7 @@ func TestRefetchEndsShortage(t *testing.T) {
 				return err
 			}
 			for range 2 {
-				rotSome(s, r, rng)
+				rotSome(s, r, rng, 40)
 			}
 			var err error
 			for i := 0; i < len(numbers) && err == nil; i++ {
