@@ -28,7 +28,7 @@ type room struct {
 	claimed   atomic.Int64 // bytes that the next operation waits for: see claim
 
 	waitingPages atomic.Int64             // pagesFor of the operations that are queued or being applied
-	grants       atomic.Pointer[[]uint32] // ascending segments whose repairs may take the last room: see grant
+	preferred    atomic.Pointer[[]uint32] // ascending segments whose repairs may take the last room: see prefer
 
 	// Dirty pages at which a checkpoint begins (see laden), and at which operations wait for it.
 	dirtySoft, dirtyLate, dirtyHard int64
@@ -102,7 +102,7 @@ func (r *room) span() int32 {
 //	operations    reserve
 //	sheds, trims  roomToShed: deleting makes garbage, and the cleaner needs room to clean that
 //	moves         fitsMoves: as many blocks move as there is room for, and the rest of the segment stays for now
-//	repairs       fitsRepairs, in some bad segments (grant): moves out of these take room, and repairs give it back
+//	repairs       fitsRepairs, in preferred bad segments: moves out of these take room, and repairs give it back
 //	the cleaner   roomToClean
 //	checkpoints   no limit
 //

@@ -24,7 +24,7 @@ func (s *Store) roomToMove(moves []move) error {
 		}
 	}
 	full := !s.fitsMoves(len(moves), logged) && (len(moves) != 1 || logged > 0 || !s.roomToLog())
-	if full && logged > 0 && s.granted(moves) {
+	if full && logged > 0 && s.prefers(moves) {
 		full = !s.fitsRepairs(len(moves), logged)
 	}
 	if lost != nil {

@@ -47,7 +47,7 @@ type refetchStore interface {
 	checkpoint() error
 	short() bool
 	roomForRepairs() bool
-	grant(bad []uint32) (chosen []uint32)
+	prefer(bad []uint32) (chosen []uint32)
 	health
 }
 
@@ -117,8 +117,8 @@ func (k *refetcher) attempts(ctx context.Context) {
 func (k *refetcher) attempt(ctx context.Context) error {
 	due := k.due()
 	if !k.store.roomForRepairs() {
-		err := k.empty(ctx, k.store.grant(due))
-		if k.store.grant(nil); err != nil || k.fetched > 0 {
+		err := k.empty(ctx, k.store.prefer(due))
+		if k.store.prefer(nil); err != nil || k.fetched > 0 {
 			return err
 		}
 	}

@@ -10,16 +10,16 @@ import (
 
 // Repairs have one segment of room that moves may not take (repairSegments). That room comes back only when a bad
 // segment loses its last block. Repairs go in the order of the maps, so after random writes they would use it up and
-// leave a few blocks in each segment. Therefore only some segments are granted this room: those that it can empty.
+// leave a few blocks in each segment. Therefore only some segments get this room: those that it can empty.
 
-// roomForRepairs says whether repairs can go on without a grant.
+// roomForRepairs says whether repairs can go on in all segments.
 func (r *room) roomForRepairs() bool {
 	return r.fitsMoves(storedTogether, storedTogether*dedup.BlockSize)
 }
 
-// grant chooses among bad segments those with the least data, as many as the room for repairs can take. It replaces the
-// earlier choice, and returns the new one.
-func (r *room) grant(bad []uint32) (chosen []uint32) {
+// prefer chooses among bad segments those with the least data, as many as the room for repairs can take. It replaces
+// the earlier choice, and returns the new one.
+func (r *room) prefer(bad []uint32) (chosen []uint32) {
 	segs, used := r.state.segs, map[uint32]int64{}
 	segs.Inspect(func() {
 		for _, n := range bad {
@@ -38,13 +38,13 @@ func (r *room) grant(bad []uint32) (chosen []uint32) {
 		}
 	}
 	slices.Sort(chosen)
-	r.grants.Store(&chosen)
+	r.preferred.Store(&chosen)
 	return chosen
 }
 
-// granted says whether all blocks come from segments that grant has chosen.
-func (r *room) granted(moves []move) bool {
-	chosen := r.grants.Load()
+// prefers says whether all blocks come from segments that prefer has chosen.
+func (r *room) prefers(moves []move) bool {
+	chosen := r.preferred.Load()
 	return chosen != nil && !slices.ContainsFunc(moves, func(m move) bool {
 		_, found := slices.BinarySearch(*chosen, m.old.Segment())
 		return !found
