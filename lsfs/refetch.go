@@ -117,8 +117,10 @@ func (k *refetcher) attempts(ctx context.Context) {
 func (k *refetcher) attempt(ctx context.Context) error {
 	due := k.due()
 	if !k.store.roomForRepairs() {
-		err := k.empty(ctx, k.store.prefer(due))
-		if k.store.prefer(nil); err != nil || k.fetched > 0 {
+		chosen := k.store.prefer(due)
+		err := k.empty(ctx, chosen)
+		k.store.prefer(nil)
+		if err != nil || k.fetched > 0 || len(chosen) == len(due) {
 			return err
 		}
 	}
