@@ -98,7 +98,7 @@ func (p purpose) forRoom() bool { return p == toClean || p == toKeepUp }
 // smallPool is the number of segments below which moved blocks are not kept apart by how often they were moved.
 const smallPool = 128
 
-// stageBytes is the length of a mover's longest write, in a pool with segments of size bytes.
+// stageBytes is the length of a mover's longest commit, in a pool with segments of size bytes.
 func stageBytes(size uint32) uint32 { return min(cleanStage, size) }
 
 func (c *mover) free() {

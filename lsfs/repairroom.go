@@ -10,7 +10,7 @@ import (
 
 // Repairs have one segment of room that moves may not take (repairSegments). That room comes back only when a bad
 // segment loses its last block. Repairs go in the order of the maps, so after random writes they would use it up and
-// leave a few blocks in each segment. Therefore only some segments get this room: those that it can empty.
+// leave a few blocks in each segment. So the room goes only to as many segments as it can empty.
 
 // roomForRepairs says whether repairs can go on in all segments.
 func (r *room) roomForRepairs() bool {

@@ -31,5 +31,5 @@ func sleepExactly(d time.Duration) {
 	}
 }
 
-// addProcessors makes up for those that disks take while they sleep. Real writes are asynchronous.
+// addProcessors raises GOMAXPROCS. A modelled disk blocks a processor while it sleeps; real writes are asynchronous.
 func addProcessors() { runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + 8) }
