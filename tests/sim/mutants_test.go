@@ -297,6 +297,9 @@ func (h *hunt) run(name string) {
 		h.table[name] = found
 		if isArgued {
 			h.t.Errorf("%s is argued, and killed by %s", name, found)
+		} else if found != k && !*rewriteFlag {
+			h.t.Errorf("%s is killed by %s, and no longer by %s: mend that, or run make mutants MUTANTS=%s REWRITE=1",
+				name, found, k, name)
 		}
 		what = found.String() + ": " + what
 	case isArgued:

@@ -142,7 +142,7 @@ func (w *world) strayBehindSlowLink() {
 	w.net.mu.Unlock()
 	p, _ := w.processAt(2)
 	other := p.login(w.clients[1])
-	for i := range 24 { // half a second each
+	for i := range 60 { // half a second each: longer than a node waits behind requests that are served (Z3)
 		p.submit(other, 1, &replication.Request{Op: replication.OpWrite, Off: uint64(400+2*i) * blockBytes,
 			Len: 2 * blockBytes, Data: make([]byte, 2*blockBytes)}, func(*replication.Request) {})
 	}
