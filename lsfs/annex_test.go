@@ -33,7 +33,7 @@ func TestAnnex(t *testing.T) {
 		v := s.Volume(1)
 		const chunk = uint32(at >> chunkShift)
 		list, err := v.ChangedChunks(ctx, 1)
-		if err != nil || !slices.Equal(list, []uint32{chunk}) {
+		if err != nil || !slices.Equal(list, vol.ChunksOf(chunk)) {
 			t.Fatal(list, err)
 		}
 		versions := make([]vol.Seq, 3)

@@ -95,37 +95,44 @@ func addExtent(dst []Extent, blocks uint64, mapped bool) (_ []Extent, full bool)
 	return append(dst, Extent{Blocks: blocks, Mapped: mapped}), false
 }
 
-// emptyHold is how many chunks EmptyChunks looks up under one hold of the lock.
+// emptyHold is how many leaves, or empty parts of the map, EmptyChunks looks up under one hold of the lock.
 const emptyHold = 1024
 
 // EmptyChunks returns those of the chunks that are holes. It reads no leaf of the map, so it misses a hole that shares
-// its leaf with data. ErrRange: a chunk is neither in the volume nor in its annex.
-func (v *Volume) EmptyChunks(ctx context.Context, chunks []uint32) (empty []uint32, err error) {
+// its leaf with data. Empty parts of the map cost nothing. ErrRange: a chunk is neither in the volume nor in its annex.
+func (v *Volume) EmptyChunks(ctx context.Context, chunks vol.Chunks) (empty vol.Chunks, err error) {
 	s := v.s
-	for len(chunks) > 0 {
+	for at := uint32(0); len(chunks) > 0; {
 		if err := cmp.Or(s.Failure(), ctx.Err()); err != nil {
 			return nil, err
 		}
-		var missing uint32
+		var leaf, missing uint32
 		s.mu.RLock()
 		for n := 0; n < emptyHold && len(chunks) > 0; n++ {
-			var leaf uint32
-			first := uint64(chunks[0]) << chunkShift
-			leaf, missing, _, _ = s.pg.LeafOf(v.mapTree, first)
-			if err = v.present(first, 1); err != nil || missing != 0 {
+			at = max(at, chunks[0].First)
+			var span uint
+			first := uint64(at) << chunkShift
+			leaf, missing, span, _ = s.pg.LeafOf(v.mapTree, first)
+			end := uint32(min(uint64(chunks[0].End), pages.NextSpan(first, max(span, pages.WordShift))>>chunkShift))
+			if first < uint64(AnnexStart) {
+				end = min(end, uint32(annexChunk))
+			}
+			if err = v.present(first, uint64(end-1-at)<<chunkShift+1); err != nil || missing != 0 {
 				break
 			}
 			if leaf == 0 {
-				empty = append(empty, chunks[0])
+				empty.Add(at, end)
 			}
-			chunks = chunks[1:]
+			if at = end; at == chunks[0].End {
+				chunks = chunks[1:]
+			}
 		}
 		s.mu.RUnlock()
 		if err == nil && missing != 0 {
 			err = s.pg.Fault(missing, false)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("chunk %d of volume %d: %w", chunks[0], v.id, err)
+			return nil, fmt.Errorf("chunk %d of volume %d: %w", at, v.id, err)
 		}
 	}
 	return empty, nil

@@ -173,7 +173,7 @@ func TestWalksReadAhead(t *testing.T) {
 		for name, walk := range map[string]func() (found int, err error){
 			"versions": func() (int, error) {
 				chunks, err := wide.ChangedChunks(t.Context(), 0)
-				return len(chunks), err
+				return chunks.Count(), err
 			},
 			"extents": func() (int, error) {
 				runs, err := dense.Extents(t.Context(), 0, vol.BlockNo(dense.Blocks()), make([]Extent, 0, 2*leaves))

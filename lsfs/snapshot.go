@@ -54,8 +54,13 @@ func (n *Snapshot) ChunkVersions(ctx context.Context, first uint32, dst []vol.Se
 }
 
 // ChangedChunks is Volume.ChangedChunks, as it was at the snapshot.
-func (n *Snapshot) ChangedChunks(ctx context.Context, since vol.Seq) ([]uint32, error) {
+func (n *Snapshot) ChangedChunks(ctx context.Context, since vol.Seq) (vol.Chunks, error) {
 	return n.content.ChangedChunks(ctx, since)
+}
+
+// EmptyChunks is Volume.EmptyChunks.
+func (n *Snapshot) EmptyChunks(ctx context.Context, chunks vol.Chunks) (vol.Chunks, error) {
+	return n.content.EmptyChunks(ctx, chunks)
 }
 
 // Digest is Volume.Digest: equal for snapshots of equal content.

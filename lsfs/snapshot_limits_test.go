@@ -416,14 +416,14 @@ func TestRollbackIsCheap(t *testing.T) {
 		t.Fatalf("%d pages after the rollback, %d before", n, pages)
 	}
 	chunks, err := v.ChangedChunks(ctx, seq-1)
-	if err != nil || len(chunks) != blocks/ChunkBlocks {
-		t.Fatal(len(chunks), err)
+	if err != nil || chunks.Count() != blocks/ChunkBlocks {
+		t.Fatal(chunks.Count(), err)
 	}
-	if chunks, err = v.ChangedChunks(ctx, seq); err != nil || len(chunks) != 0 {
-		t.Fatal(len(chunks), err)
+	if chunks, err = v.ChangedChunks(ctx, seq); err != nil || chunks.Count() != 0 {
+		t.Fatal(chunks.Count(), err)
 	}
-	if chunks, err = s.Volume(6).ChangedChunks(ctx, 0); err != nil || len(chunks) != 2*blocks/ChunkBlocks {
-		t.Fatal(len(chunks), err)
+	if chunks, err = s.Volume(6).ChangedChunks(ctx, 0); err != nil || chunks.Count() != 2*blocks/ChunkBlocks {
+		t.Fatal(chunks.Count(), err)
 	}
 	list, next, err := s.ChangedRanges(ctx, 5, 1, 0, make([]Extent, 0, 4))
 	if err != nil || next != blocks || len(list) != 1 || list[0] != (Extent{Blocks: blocks, Same: true}) {

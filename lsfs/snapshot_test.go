@@ -319,7 +319,6 @@ type reading interface {
 	Blocks() uint64
 	MappedBlocks() uint64
 	ChunkVersions(ctx context.Context, first uint32, dst []vol.Seq) error
-	ChangedChunks(ctx context.Context, since vol.Seq) ([]uint32, error)
 }
 
 // mustHold compares a volume or snapshot with the model.

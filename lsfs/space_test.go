@@ -164,7 +164,7 @@ func TestUnmapOfHolesMakesNothing(t *testing.T) {
 	}
 	c.must(&Op{Kind: OpUnmap, Volume: 1, ID: vol.OpID{Epoch: 1, Seq: 4}, Start: 4000, Count: 1 << 29})
 	chunks, err := v.ChangedChunks(context.Background(), 3)
-	if err != nil || len(chunks) != 4 || chunks[0] != 18 || chunks[3] != 4097 {
+	if err != nil || !slices.Equal(chunks, vol.ChunksOf(18, 19, 4096, 4097)) {
 		t.Errorf("changed: %v, %v", chunks, err)
 	}
 	if n := v.MappedBlocks(); n != 0 {
@@ -177,7 +177,7 @@ func TestUnmapOfHolesMakesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.must(&Op{Kind: OpUnmap, Volume: 1, ID: vol.OpID{Epoch: 1, Seq: 5}, Start: 300, Count: 300})
-	if chunks, err = v.ChangedChunks(context.Background(), 4); err != nil || !slices.Equal(chunks, []uint32{1, 2}) {
+	if chunks, err = v.ChangedChunks(context.Background(), 4); err != nil || !slices.Equal(chunks, vol.ChunksOf(1, 2)) {
 		t.Errorf("changed in a copy that is being filled: %v, %v", chunks, err)
 	}
 	mustCheck(t, s)

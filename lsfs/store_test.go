@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"testing"
 
@@ -312,7 +313,7 @@ func TestWriteReadReopen(t *testing.T) {
 		t.Fatal("digest changed over a restart", err)
 	}
 	list, err := s.Volume(5).ChangedChunks(context.Background(), 1)
-	if err != nil || fmt.Sprint(list) != "[1]" {
+	if err != nil || !slices.Equal(list, vol.ChunksOf(1)) {
 		t.Fatal(list, err)
 	}
 	mustClose(t, s)

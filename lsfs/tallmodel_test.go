@@ -257,7 +257,7 @@ func (f *forest) mustList(id vol.ID, p *tall) {
 	chunks, err := f.s.Volume(id).ChangedChunks(f.t.Context(), since)
 	f.must(err)
 	for no, seq := range p.changed {
-		if _, listed := slices.BinarySearch(chunks, uint32(no>>chunkShift)); since < seq && !listed {
+		if since < seq && !chunks.Has(uint32(no>>chunkShift)) {
 			f.t.Fatalf("operation %d has changed block %d of %d, whose chunk is not listed since %d", seq, no, id, since)
 		}
 	}

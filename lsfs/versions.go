@@ -14,13 +14,12 @@ import (
 // vain, which only costs time. Part of the format, do not change.
 const unknownVersion = ^vol.Seq(0)
 
-// ChangedChunks lists, in ascending order, the chunks that an operation with a sequence above since has touched. After
-// a rollback these are all chunks of the volume, including holes. ErrNoVolume: the volume is deleted.
-func (v *Volume) ChangedChunks(ctx context.Context, since vol.Seq) ([]uint32, error) {
-	var list []uint32
-	err := v.eachVersion(ctx, 0, ^uint64(0), func(chunk uint32, version vol.Seq) {
+// ChangedChunks returns the chunks that an operation with a sequence above since has touched. After a rollback these
+// are all chunks of the volume, including holes. ErrNoVolume: the volume is deleted.
+func (v *Volume) ChangedChunks(ctx context.Context, since vol.Seq) (changed vol.Chunks, err error) {
+	err = v.eachVersion(ctx, 0, ^uint64(0), func(chunk uint32, version vol.Seq) {
 		if since < version {
-			list = append(list, chunk)
+			changed.Add(chunk, chunk+1)
 		}
 	})
 	floor, chunks, gone := v.lowest()
@@ -28,18 +27,10 @@ func (v *Volume) ChangedChunks(ctx context.Context, since vol.Seq) ([]uint32, er
 		return nil, err
 	}
 	if since < floor {
-		all := make([]uint32, chunks, chunks+8)
-		for i := range all {
-			all[i] = uint32(i)
-		}
-		for _, c := range list {
-			if annexChunk <= uint64(c) {
-				all = append(all, c)
-			}
-		}
-		list = all
+		changed = changed.Without(vol.Chunks{{End: uint32(annexChunk)}})
+		changed.Add(0, uint32(chunks))
 	}
-	return list, nil
+	return changed, nil
 }
 
 // lowest returns the floor of the versions, and the number of chunks that it applies to. It is called after the

@@ -35,8 +35,8 @@ func TestUnknownVersions(t *testing.T) {
 	r.spoilPage(s, leaf)
 	forgetPages(s)
 
-	unknown := []uint32{second, second + 1, second + 2}
-	for since, want := range map[vol.Seq][]uint32{2: append([]uint32{6}, unknown...), 4: unknown} {
+	unknown, rest := vol.ChunksOf(second, second+1, second+2), vol.ChunksOf(second+1, second+2)
+	for since, want := range map[vol.Seq]vol.Chunks{2: unknown.Union(vol.ChunksOf(6)), 4: unknown} {
 		if got, err := s.Volume(1).ChangedChunks(t.Context(), since); err != nil || !slices.Equal(got, want) {
 			t.Errorf("changed after %d: %v (%v), want %v", since, got, err, want)
 		}
@@ -51,14 +51,14 @@ func TestUnknownVersions(t *testing.T) {
 	if err := s.ForgeSnapshot(t.Context(), 8, 1, 7, chunks*ChunkBlocks); err != nil {
 		t.Fatal(err)
 	}
-	for id, changed := range map[vol.ID]func(context.Context, vol.Seq) ([]uint32, error){
+	for id, changed := range map[vol.ID]func(context.Context, vol.Seq) (vol.Chunks, error){
 		1: s.Volume(1).ChangedChunks, 8: s.Forged(8).ChangedChunks,
 	} {
 		op := c.write(id, 1, second*ChunkBlocks, pattern(4))
 		op.Kind = OpCopy
 		c.must(op)
-		if got, err := changed(t.Context(), 4); err != nil || !slices.Equal(got, unknown[1:]) {
-			t.Errorf("changed in %d after a copy: %v (%v), want %v", id, got, err, unknown[1:])
+		if got, err := changed(t.Context(), 4); err != nil || !slices.Equal(got, rest) {
+			t.Errorf("changed in %d after a copy: %v (%v), want %v", id, got, err, rest)
 		}
 	}
 }

@@ -205,7 +205,7 @@ func (s *resync) places(now Instant) quota {
 // rest of an earlier attempt, whose schedule still ends at the same time, or nil.
 func (s *resync) begins(from vol.Seq, d difference, away *absence, resumed *unfinished) {
 	s.rest = &unfinished{replica: s.replica, process: s.link.Incarnation, term: s.term, from: from, seen: s.mirrored,
-		away: away, chunks: d.chunks, equal: make([]bool, len(d.chunks)), listed: slices.Clone(d.listed)}
+		away: away, chunks: d.chunks, listed: slices.Clone(d.listed)}
 	if resumed != nil {
 		if s.rest.toured = resumed.toured; resumed.sent == 0 {
 			s.tours.most = shortTour

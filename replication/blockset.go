@@ -13,8 +13,8 @@ import (
 type blockSet struct {
 	chunks map[uint32]blockBits
 	room   *atomic.Int64
-	full   bool      // it takes no more chunks, so it may lack some that were added
-	whole  chunkRuns // chunks of which every block counts as added; they are not in chunks
+	full   bool       // it takes no more chunks, so it may lack some that were added
+	whole  vol.Chunks // chunks of which every block counts as added; they are not in chunks
 }
 
 const (
@@ -39,16 +39,17 @@ func (b *blockSet) add(s span) {
 		return
 	}
 	start, end := s.start, s.start+vol.BlockNo(s.count)
-	r := chunkRun{uint32((start + wire.ChunkBlocks - 1) / wire.ChunkBlocks), uint32(end / wire.ChunkBlocks)}
-	if r.end < r.first+runLeast || b.chunks == nil || runsMost <= len(b.whole) {
+	r := vol.ChunkRun{First: uint32((start + wire.ChunkBlocks - 1) / wire.ChunkBlocks),
+		End: uint32(end / wire.ChunkBlocks)}
+	if r.End < r.First+runLeast || b.chunks == nil || runsMost <= len(b.whole) {
 		b.addBlocks(start, end)
 		return
 	}
-	b.addBlocks(start, vol.BlockNo(r.first)*wire.ChunkBlocks)
-	b.addBlocks(vol.BlockNo(r.end)*wire.ChunkBlocks, end)
-	b.whole.add(r)
+	b.addBlocks(start, vol.BlockNo(r.First)*wire.ChunkBlocks)
+	b.addBlocks(vol.BlockNo(r.End)*wire.ChunkBlocks, end)
+	b.whole.Add(r.First, r.End)
 	had := len(b.chunks)
-	for chunk := r.first; chunk < r.end; chunk++ {
+	for chunk := r.First; chunk < r.End; chunk++ {
 		delete(b.chunks, chunk)
 	}
 	b.room.Add(int64(had - len(b.chunks)))
@@ -61,7 +62,7 @@ func (b *blockSet) addBlocks(at, end vol.BlockNo) {
 		to := min(from+end-at, wire.ChunkBlocks)
 		at += to - from
 		set, known := b.chunks[chunk]
-		if !known && (b.whole.has(chunk) || !b.takes()) {
+		if !known && (b.whole.Has(chunk) || !b.takes()) {
 			continue
 		}
 		set.add(from, to)

@@ -18,6 +18,8 @@ func (n *Node) serveCall(l *link.Link, h wire.Header, meta, data []byte) error {
 		return n.takeFetch(l, h, meta, data)
 	case wire.Spots:
 		return n.takeSpots(l, h, meta)
+	case wire.Filled:
+		return n.takeFilled(l, h, meta, data)
 	case wire.TellState:
 		return n.serveTellState(l, h, meta)
 	}

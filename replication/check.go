@@ -10,7 +10,7 @@ import (
 // CheckResult is the result of comparing a volume's replicas.
 type CheckResult struct {
 	Owner    NodeID
-	Chunks   int      // compared; the others were never written
+	Chunks   int      // compared; the others are holes in all copies
 	Digest   [32]byte // over the digests of those chunks at the owner
 	Replicas []CheckReplica
 }

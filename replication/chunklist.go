@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
-	"slices"
 
 	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/replication/wire"
@@ -33,26 +32,28 @@ func changedList(ctx context.Context, c Copy, since vol.Seq) ([]byte, error) {
 	return appendChunks(chunks, wire.MaxData), nil
 }
 
-// appendChunks encodes ascending chunks in at most limit bytes, some dozens at least.
-func appendChunks(chunks []uint32, limit int) (list []byte) {
-	if len(chunks)*4 <= limit {
-		for _, c := range chunks {
+// appendChunks encodes chunks in at most limit bytes, some dozens at least.
+func appendChunks(chunks vol.Chunks, limit int) (list []byte) {
+	if chunks.Count()*4 <= limit {
+		for c := range chunks.All() {
 			list = binary.LittleEndian.AppendUint32(list, c)
 		}
 		return list
 	}
-	// Merge runs whose gap is at most gap, and double it until the list fits.
+	parts := []vol.Chunks{chunks.Without(annexChunks), chunks.Within(annexChunks)} // no run is in both
+	// Merge runs whose gap is below gap, and double it until the list fits.
 	for gap := uint32(1); ; gap *= 2 {
 		list = binary.LittleEndian.AppendUint32(list[:0], runsMark)
-		for i := 0; i < len(chunks) && len(list)+8 <= limit+8; {
-			j := i + 1
-			for j < len(chunks) && chunks[j]-chunks[j-1] <= gap &&
-				(uint64(chunks[j]) < annexFirst) == (uint64(chunks[i]) < annexFirst) {
-				j++
+		for _, runs := range parts {
+			for len(runs) > 0 && len(list) <= limit {
+				n := 1
+				for n < len(runs) && runs[n].First-runs[n-1].End < gap {
+					n++
+				}
+				list = binary.LittleEndian.AppendUint32(list, runs[0].First)
+				list = binary.LittleEndian.AppendUint32(list, runs[n-1].End-runs[0].First)
+				runs = runs[n:]
 			}
-			list = binary.LittleEndian.AppendUint32(list, chunks[i])
-			list = binary.LittleEndian.AppendUint32(list, chunks[j-1]-chunks[i]+1)
-			i = j
 		}
 		if len(list) <= limit || gap > 1<<30 {
 			return list
@@ -60,67 +61,54 @@ func appendChunks(chunks []uint32, limit int) (list []byte) {
 	}
 }
 
-// parseChunks decodes a list of changedList, for a volume of the given number of blocks.
-func parseChunks(list []byte, blocks uint64) ([]uint32, error) {
+// parseChunks decodes a list of appendChunks, for a volume of the given number of blocks.
+func parseChunks(list []byte, blocks uint64) (chunks vol.Chunks, err error) {
 	if len(list)%4 != 0 {
 		return nil, fmt.Errorf("%w: list of chunks", wire.ErrFrame)
 	}
 	if len(list) < 4 || binary.LittleEndian.Uint32(list) != runsMark {
-		chunks := make([]uint32, len(list)/4)
-		for i := range chunks {
-			chunks[i] = binary.LittleEndian.Uint32(list[i*4:])
+		single := make([]uint32, len(list)/4)
+		for i := range single {
+			single[i] = binary.LittleEndian.Uint32(list[i*4:])
 		}
-		return chunks, nil
+		return vol.ChunksOf(single...), nil
 	}
 	if list = list[4:]; len(list)%8 != 0 {
 		return nil, fmt.Errorf("%w: list of runs of chunks", wire.ErrFrame)
 	}
 	own := (blocks + wire.ChunkBlocks - 1) / wire.ChunkBlocks
-	total, annex, next := uint64(0), uint64(0), uint64(0)
-	for at := 0; at < len(list); at += 8 {
+	for at, next := 0, uint64(0); at < len(list); at += 8 {
 		first, count := uint64(binary.LittleEndian.Uint32(list[at:])), uint64(binary.LittleEndian.Uint32(list[at+4:]))
-		switch end := first + count; {
-		case first < next || count == 0 || end > annexEnd || first < annexFirst && end > own:
+		end := first + count
+		if first < next || count == 0 || end > annexEnd || first < annexFirst && end > own {
 			return nil, fmt.Errorf("%w: run of %d chunks at %d", wire.ErrFrame, count, first)
-		case first >= annexFirst:
-			annex += count
 		}
-		next, total = first+count, total+count
+		chunks.Add(uint32(first), uint32(end))
+		next = end
 	}
-	if annex > annexRunMax {
+	if annex := chunks.Within(annexChunks).Count(); annex > annexRunMax {
 		return nil, fmt.Errorf("%w: runs of %d chunks in an annex", wire.ErrFrame, annex)
-	}
-	chunks := make([]uint32, 0, total)
-	for at := 0; at < len(list); at += 8 {
-		first, count := binary.LittleEndian.Uint32(list[at:]), binary.LittleEndian.Uint32(list[at+4:])
-		for i := range count {
-			chunks = append(chunks, first+i)
-		}
 	}
 	return chunks, nil
 }
 
-// union merges two lists of chunks and drops those beyond the end.
-func union(a, b []uint32, blocks uint64) []uint32 {
-	all := append(slices.Clone(a), b...)
-	slices.Sort(all)
-	all = slices.Compact(all)
-	return slices.DeleteFunc(all, func(c uint32) bool {
-		start, end := chunkRange(c, blocks)
-		return end <= start
-	})
+// annexChunks are all chunks of an annex.
+var annexChunks = vol.Chunks{{First: uint32(annexFirst), End: uint32(annexEnd)}}
+
+// allChunks returns the chunks of so many blocks, without the annex.
+func allChunks(blocks uint64) (all vol.Chunks) {
+	all.Add(0, uint32((blocks+wire.ChunkBlocks-1)/wire.ChunkBlocks))
+	return all
 }
 
-// among returns true if an ascending list has a chunk.
-func among(chunks []uint32, chunk uint32) bool {
-	_, found := slices.BinarySearch(chunks, chunk)
-	return found
+// existing returns those of the chunks that are in a copy of so many blocks, or in its annex.
+func existing(chunks vol.Chunks, blocks uint64) vol.Chunks {
+	return chunks.Within(allChunks(blocks).Union(annexChunks))
 }
 
-// replaced returns true if a list of changed chunks names the whole volume, as after a rollback.
-func replaced(chunks []uint32, blocks uint64) bool {
-	all := (blocks + wire.ChunkBlocks - 1) / wire.ChunkBlocks
-	return all > 0 && uint64(len(chunks)) >= all && uint64(chunks[all-1]) == all-1
+// replaced returns true if the changed chunks are the whole volume, as after a rollback.
+func replaced(chunks vol.Chunks, blocks uint64) bool {
+	return blocks > 0 && len(allChunks(blocks).Without(chunks)) == 0
 }
 
 // chunkRange returns the range of blocks of a chunk, in a copy with the given number of blocks or in

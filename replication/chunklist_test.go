@@ -7,6 +7,7 @@ import (
 
 	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/replication/wire"
+	"github.com/twinsan/twinsan/vol"
 )
 
 func TestChunkList(t *testing.T) {
@@ -14,50 +15,43 @@ func TestChunkList(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for _, limit := range []int{64, 400, wire.MaxData} {
 		for range 50 {
-			var chunks []uint32
-			for c := uint32(r.IntN(5)); len(chunks) < r.IntN(300); c += 1 + uint32(r.IntN(4))*uint32(r.IntN(40)) {
-				chunks = append(chunks, c)
+			var chunks vol.Chunks
+			for c, n := uint32(r.IntN(5)), 0; n < r.IntN(300); c, n = c+1+uint32(r.IntN(4)*r.IntN(40)), n+1 {
+				chunks.Add(c, c+1)
 			}
 			if r.IntN(2) == 0 {
-				chunks = append(chunks, uint32(annexFirst)+7)
+				chunks.Add(uint32(annexFirst)+7, uint32(annexFirst)+8)
 			}
 			list := appendChunks(chunks, limit)
 			if len(list) > limit {
 				t.Fatalf("%d bytes, the limit is %d", len(list), limit)
 			}
 			got, err := parseChunks(list, uint64(lsfs.VolumeBlocksMax))
-			if err != nil || !slices.IsSorted(got) {
-				t.Fatalf("%v, %v", got, err)
+			if lost := chunks.Without(got); err != nil || len(lost) > 0 {
+				t.Fatalf("%v are lost (%v)", lost, err)
 			}
-			for _, c := range chunks {
-				if _, ok := slices.BinarySearch(got, c); !ok {
-					t.Fatalf("chunk %d is lost", c)
-				}
-			}
-			if len(chunks)*4 <= limit && !slices.Equal(got, chunks) {
+			if (chunks.Count()*4 <= limit || 4+len(chunks)*8 <= limit) && !slices.Equal(got, chunks) {
 				t.Fatalf("got %v, want %v", got, chunks)
 			}
 		}
 	}
-	// All of 64 TiB: longer than a frame one by one.
-	all := make([]uint32, 64<<20)
-	for i := range all {
-		all[i] = uint32(i)
-	}
-	if list := appendChunks(all, wire.MaxData); len(list) != 12 {
-		t.Errorf("one run takes %d bytes", len(list))
+	// The largest volume ends where its annex begins. Older programs refuse a run that is in both.
+	all := vol.Chunks{{End: uint32(annexFirst) + 1}}
+	list := appendChunks(all, wire.MaxData)
+	if got, err := parseChunks(list, lsfs.VolumeBlocksMax); err != nil || !slices.Equal(got, all) || len(list) != 20 {
+		t.Errorf("%v in %d bytes (%v)", got, len(list), err)
 	}
 }
 
 func FuzzChunkList(f *testing.F) {
 	f.Add([]byte{1, 0, 0, 0, 7, 0, 0, 0})
-	f.Add(appendChunks([]uint32{1, 2, 3, 4, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20}, 40))
+	f.Add(appendChunks(vol.Chunks{{First: 1, End: 5}, {First: 9, End: 21}}, 40))
 	f.Add([]byte{255, 255, 255, 255, 0, 0, 0, 0, 255, 255, 255, 255})
 	f.Fuzz(func(t *testing.T, list []byte) {
 		const blocks = 1000 * wire.ChunkBlocks
 		chunks, err := parseChunks(list, blocks)
-		if err == nil && len(chunks) > len(list)/4 && len(chunks) > 1000+annexRunMax {
-			t.Fatalf("%d chunks of %d bytes", len(chunks), len(list))
+		if err == nil && chunks.Count() > max(len(list)/4, 1000+annexRunMax) {
+			t.Fatalf("%d chunks of %d bytes", chunks.Count(), len(list))
 		}
 	})
 }

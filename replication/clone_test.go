@@ -438,9 +438,8 @@ func TestChunksOfTheAnnex(t *testing.T) {
 			t.Errorf("chunk %d is %d to %d", tt.chunk, start, end)
 		}
 	}
-	if got := union([]uint32{3, annex, 4}, []uint32{annex, 0, last + 1}, blocks); !slices.Equal(got,
-		[]uint32{0, 3, annex}) {
-		t.Errorf("union %v", got)
+	if got := existing(vol.ChunksOf(0, 3, 4, annex, last+1), blocks); !slices.Equal(got, vol.ChunksOf(0, 3, annex)) {
+		t.Errorf("%v exist", got)
 	}
 }
 

@@ -76,7 +76,7 @@ type comparedVolume interface {
 
 func (c *comparison) run(ctx context.Context, progress func(done, total int)) error {
 	res := c.res
-	// Chunks that no copy has ever written are holes in all of them.
+	// Chunks that no copy has ever written are holes in all of them, too.
 	chunks, err := c.own.ChangedChunks(ctx, 0)
 	if err != nil {
 		return err
@@ -92,12 +92,13 @@ func (c *comparison) run(ctx context.Context, progress func(done, total int)) er
 		if err != nil {
 			return err
 		}
-		chunks = union(chunks, theirs, c.own.Blocks())
+		chunks = chunks.Union(theirs)
 	}
+	chunks = c.withoutHoles(ctx, c.id, c.own, chunks)
 	if err := c.state(ctx); err != nil {
 		return err
 	}
-	sum := sha256.New()
+	sum, total := sha256.New(), chunks.Count()
 	for first, count := range checkRuns(chunks) {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -108,7 +109,7 @@ func (c *comparison) run(ctx context.Context, progress func(done, total int)) er
 		}
 		sum.Write(own)
 		if res.Chunks += int(count); progress != nil {
-			progress(res.Chunks, len(chunks))
+			progress(res.Chunks, total)
 		}
 	}
 	if err := c.snapshots(ctx); err != nil {
@@ -119,19 +120,28 @@ func (c *comparison) run(ctx context.Context, progress func(done, total int)) er
 }
 
 // checkRuns yields the runs of consecutive chunks that are compared together: the first one, and how many.
-func checkRuns(chunks []uint32) iter.Seq2[uint32, uint32] {
+func checkRuns(chunks vol.Chunks) iter.Seq2[uint32, uint32] {
 	return func(yield func(first, count uint32) bool) {
-		for rest := chunks; len(rest) > 0; {
-			n := 1
-			for n < len(rest) && n < checkChunks && rest[n] == rest[0]+uint32(n) {
-				n++
+		for _, r := range chunks {
+			for first := r.First; first < r.End; first += checkChunks {
+				if !yield(first, min(r.End-first, checkChunks)) {
+					return
+				}
 			}
-			if !yield(rest[0], uint32(n)) {
-				return
-			}
-			rest = rest[n:]
 		}
 	}
+}
+
+// withoutHoles returns the chunks of the volume or of a snapshot that are to be compared. It leaves out those that are
+// holes in all copies: in a clone, and after a rollback, every chunk has a version.
+func (c *comparison) withoutHoles(ctx context.Context, id vol.ID, own sparse, chunks vol.Chunks) vol.Chunks {
+	holes := holesOf(ctx, own, chunks)
+	for _, r := range c.res.Replicas {
+		if r.Err == nil && len(holes) > 0 {
+			holes = holesAt(ctx, c.linkTo(r.Node), id, holes)
+		}
+	}
+	return existing(chunks, own.Blocks()).Without(holes)
 }
 
 // askLocked is ask for callers that hold a range. Hosts may wait for that range, so askLocked waits no

@@ -93,7 +93,7 @@ type fleetingSnapshot struct {
 	delete func() error
 }
 
-func (x fleetingSnapshot) ChangedChunks(ctx context.Context, since vol.Seq) ([]uint32, error) {
+func (x fleetingSnapshot) ChangedChunks(ctx context.Context, since vol.Seq) (vol.Chunks, error) {
 	list, err := x.SnapshotCopy.ChangedChunks(ctx, since)
 	return list, errors.Join(err, x.delete())
 }

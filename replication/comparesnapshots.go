@@ -44,7 +44,7 @@ func (c *comparison) snapshot(ctx context.Context, x SnapshotCopy, since vol.Seq
 		return false, err
 	}
 	whole = true
-	for first, count := range checkRuns(union(chunks, nil, x.Blocks())) {
+	for first, count := range checkRuns(c.withoutHoles(ctx, x.ID(), x, chunks)) {
 		own, err := digestsOf(ctx, x, x.Blocks(), first, count)
 		if err != nil {
 			return false, err

@@ -15,12 +15,12 @@ import (
 // (Y7). Versions name chunks. Random writes change a few blocks in each, so the owner narrows them down where it can.
 // Each chunk keeps one block at least: its version has to move, even if it has been changed back (Y11).
 type difference struct {
-	chunks []uint32      // to compare as a whole; ascending until they are narrowed down
+	chunks vol.Chunks    // to compare as a whole
 	listed []chunkBlocks // of the other chunks
 }
 
 // blocks returns the number of blocks to look at.
-func (d *difference) blocks() int { return len(d.chunks)*wire.ChunkBlocks + d.listedBlocks() }
+func (d *difference) blocks() int { return d.chunks.Count()*wire.ChunkBlocks + d.listedBlocks() }
 
 func (d *difference) listedBlocks() (n int) {
 	for i := range d.listed {
@@ -30,14 +30,14 @@ func (d *difference) listedBlocks() (n int) {
 }
 
 // list adds blocks to the listed ones, and puts these in order, each chunk once. It leaves out the chunks that are
-// compared anyway, which ascend.
+// compared anyway.
 func (d *difference) list(more []chunkBlocks) {
 	all := append(d.listed, more...)
 	slices.SortFunc(all, func(a, b chunkBlocks) int { return cmp.Compare(a.chunk, b.chunk) })
 	d.listed = all[:0]
 	for _, x := range all {
 		switch last := len(d.listed) - 1; {
-		case among(d.chunks, x.chunk):
+		case d.chunks.Has(x.chunk):
 		case last >= 0 && d.listed[last].chunk == x.chunk:
 			d.listed[last].blocks.join(&x.blocks)
 		default:
@@ -52,14 +52,14 @@ const narrowAtOnce = 4096
 // narrowByList replaces chunks by their blocks in the list of an absence, which mu guards. A chunk stays if the list
 // does not have it, or if the snapshot, which has so many blocks, ends in it.
 func (d *difference) narrowByList(mu *sync.Mutex, list *blockSet, blocks uint64) {
-	var whole []uint32
-	for some := range slices.Chunk(d.chunks, narrowAtOnce) {
+	var whole vol.Chunks
+	for some := range d.chunks.Parts(narrowAtOnce) {
 		mu.Lock()
-		for _, c := range some {
+		for c := range some.All() {
 			if set, known := list.chunks[c]; known && uint64(c) < blocks/wire.ChunkBlocks {
 				d.listed = append(d.listed, chunkBlocks{c, set})
 			} else {
-				whole = append(whole, c)
+				whole.Add(c, c+1)
 			}
 		}
 		mu.Unlock()
@@ -69,39 +69,58 @@ func (d *difference) narrowByList(mu *sync.Mutex, list *blockSet, blocks uint64)
 
 // narrowByMaps replaces chunks by the blocks in which the maps of a base and a snapshot differ. A chunk stays if most
 // of it differs. If the maps cannot be compared all chunks stay, and comparing these meets the cause.
-func (d *difference) narrowByMaps(ctx context.Context, pool SnapshotPool, base vol.ID, x SnapshotCopy) {
-	sets := make([]blockBits, len(d.chunks))
-	runs := make([]lsfs.Extent, 0, 1024)
-	for i, at := 0, vol.BlockNo(0); i < len(d.chunks) && uint64(at) < x.Blocks(); {
-		at = max(at, vol.BlockNo(d.chunks[i])*wire.ChunkBlocks)
-		var err error
-		if runs, _, err = pool.ChangedRanges(ctx, base, x.ID(), at, runs); err != nil {
+// A chunk without a difference keeps a block only if the base is older: the version of a younger one is high enough.
+func (d *difference) narrowByMaps(ctx context.Context, pool SnapshotPool, base vol.ID, x SnapshotCopy, older bool) {
+	maps := mapChanges{pool: pool, base: base, x: x, buf: make([]lsfs.Extent, 0, 1024)}
+	// No append moves the list: nothing else runs in the process while the collector waits for so long a copy.
+	narrow := difference{listed: make([]chunkBlocks, 0, d.chunks.Count())}
+	for c := range d.chunks.All() {
+		set, err := maps.in(ctx, c)
+		switch n := set.count(); {
+		case err != nil:
 			return
-		}
-		for _, run := range runs {
-			end := at + vol.BlockNo(run.Blocks)
-			for ; i < len(d.chunks); i++ {
-				first := vol.BlockNo(d.chunks[i]) * wire.ChunkBlocks
-				if !run.Same && first < end {
-					sets[i].add(max(at, first)-first, min(end-first, wire.ChunkBlocks))
-				}
-				if end < first+wire.ChunkBlocks {
-					break
-				}
-			}
-			at = end
-		}
-	}
-	var whole []uint32
-	for i, c := range d.chunks {
-		switch n := sets[i].count(); {
 		case n > wire.ChunkBlocks/2:
-			whole = append(whole, c)
-			continue
-		case n == 0:
-			sets[i].add(0, 1)
+			narrow.chunks.Add(c, c+1)
+		case n > 0:
+			narrow.listed = append(narrow.listed, chunkBlocks{c, set})
+		case older:
+			narrow.listed = append(narrow.listed, chunkBlocks{c, blockBits{1}})
 		}
-		d.listed = append(d.listed, chunkBlocks{c, sets[i]})
 	}
-	d.chunks = whole
+	*d = narrow
+}
+
+// mapChanges reads the differences between the maps of a base and a snapshot, in ascending order.
+type mapChanges struct {
+	pool SnapshotPool
+	base vol.ID
+	x    SnapshotCopy
+
+	at   vol.BlockNo   // where runs begin
+	runs []lsfs.Extent // in buf
+	buf  []lsfs.Extent
+}
+
+// in returns the blocks of a chunk that differ.
+func (m *mapChanges) in(ctx context.Context, chunk uint32) (set blockBits, err error) {
+	first, end := chunkRange(chunk, m.x.Blocks())
+	for m.at < end {
+		if len(m.runs) == 0 {
+			m.at = max(m.at, first)
+			if m.runs, _, err = m.pool.ChangedRanges(ctx, m.base, m.x.ID(), m.at, m.buf); err != nil {
+				return set, err
+			}
+			continue
+		}
+		run := &m.runs[0]
+		next := min(m.at+vol.BlockNo(run.Blocks), end)
+		if !run.Same && first < next {
+			set.add(max(m.at, first)-first, next-first)
+		}
+		if run.Blocks -= uint64(next - m.at); run.Blocks == 0 {
+			m.runs = m.runs[1:]
+		}
+		m.at = next
+	}
+	return set, nil
 }

@@ -42,8 +42,8 @@ type sizedSnapshot struct {
 func (x sizedSnapshot) ID() vol.ID     { return 2 }
 func (x sizedSnapshot) Blocks() uint64 { return x.blocks }
 
-// TestNarrowByMaps: each chunk comes out whole or with exactly its different blocks, and with its first one if there is
-// none. After an error all are whole.
+// TestNarrowByMaps: each chunk comes out whole or with exactly its different blocks. If there is none, it keeps its
+// first one if the base is older. After an error all are whole.
 func TestNarrowByMaps(t *testing.T) {
 	for seed := range uint64(300) {
 		rng := rand.New(rand.NewPCG(seed, 1))
@@ -54,22 +54,23 @@ func TestNarrowByMaps(t *testing.T) {
 				m.differs[i] = true
 			}
 		}
-		var all []uint32
+		older := rng.IntN(2) == 0
+		var all vol.Chunks
 		var want difference
 		for c, blocks := range slices.Collect(slices.Chunk(m.differs, wire.ChunkBlocks)) {
 			if rng.IntN(4) == 0 {
 				continue
 			}
-			all = append(all, uint32(c))
+			all.Add(uint32(c), uint32(c+1))
 			var set blockBits
 			for i, differs := range blocks {
-				if differs || i == 0 && !slices.Contains(blocks, true) {
+				if differs || older && i == 0 && !slices.Contains(blocks, true) {
 					set.add(vol.BlockNo(i), vol.BlockNo(i+1))
 				}
 			}
 			if set.count() > wire.ChunkBlocks/2 {
-				want.chunks = append(want.chunks, uint32(c))
-			} else {
+				want.chunks.Add(uint32(c), uint32(c+1))
+			} else if set.count() > 0 {
 				want.listed = append(want.listed, chunkBlocks{uint32(c), set})
 			}
 		}
@@ -77,7 +78,7 @@ func TestNarrowByMaps(t *testing.T) {
 			m.calls, want = 0, difference{chunks: all}
 		}
 		got := difference{chunks: slices.Clone(all)}
-		got.narrowByMaps(t.Context(), m, 1, sizedSnapshot{blocks: uint64(len(m.differs))})
+		got.narrowByMaps(t.Context(), m, 1, sizedSnapshot{blocks: uint64(len(m.differs))}, older)
 		if !slices.Equal(got.chunks, want.chunks) || !slices.Equal(got.listed, want.listed) {
 			t.Fatalf("seed %d: got %v, want %v", seed, got, want)
 		}

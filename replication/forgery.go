@@ -37,7 +37,7 @@ func (f *forgery) make(older, younger SnapshotCopy) error {
 		switch err := f.begin(base.ID()); {
 		case err == nil:
 			if f.byBlocks() {
-				d.narrowByMaps(f.s.ctx, f.s.v.node.pool, base.ID(), f.x)
+				d.narrowByMaps(f.s.ctx, f.s.v.node.pool, base.ID(), f.x, base.Point().Before(f.x.Point()))
 			}
 			return f.fill(&d)
 		case !errors.Is(err, link.ErrAbsent): // else the replica has just deleted the base: no record names it any more
@@ -72,9 +72,11 @@ func (f *forgery) fromBaseVolume() (difference, error) {
 		f.narrowByVolume(&d)
 	}
 	s.v.mu.Lock()
-	defer s.v.mu.Unlock()
-	if s.v.owner.rolledBack > f.had { // the copy may have become smaller meanwhile
-		d = difference{chunks: adjacent(int((f.x.Blocks() + wire.ChunkBlocks - 1) / wire.ChunkBlocks))}
+	rolledBack := s.v.owner.rolledBack > f.had
+	s.v.mu.Unlock()
+	if rolledBack { // the copy may have become smaller meanwhile, and only the replica knows the holes of the base
+		all := allChunks(f.x.Blocks())
+		d = difference{chunks: all.Without(holesAt(s.ctx, s.link, f.x.ID(), holesOf(s.ctx, f.x, all)))}
 	}
 	return d, err
 }
@@ -86,19 +88,14 @@ func (f *forgery) narrowByVolume(d *difference) {
 		return
 	}
 	exact := difference{chunks: d.chunks}
-	exact.narrowByMaps(f.s.ctx, f.s.v.node.pool, f.s.v.id, f.x)
+	exact.narrowByMaps(f.s.ctx, f.s.v.node.pool, f.s.v.id, f.x, false)
 	moved, err := f.c.ChangedChunks(f.s.ctx, f.had)
 	if err != nil {
 		return
 	}
-	d.chunks = exact.chunks
-	for _, x := range exact.listed {
-		if among(moved, x.chunk) {
-			d.chunks = append(d.chunks, x.chunk)
-		} else {
-			d.listed = append(d.listed, x)
-		}
-	}
+	d.chunks = exact.chunks.Union(d.chunks.Within(moved))
+	d.listed = append(slices.DeleteFunc(exact.listed, func(x chunkBlocks) bool { return moved.Has(x.chunk) }),
+		d.listed...)
 }
 
 // nearerOf returns the neighbour that differs from the snapshot in fewer chunks, and these; nil: there is neither.
@@ -109,11 +106,12 @@ func (f *forgery) nearerOf(older, younger SnapshotCopy) (base SnapshotCopy, d di
 		}
 	}
 	if younger != nil {
-		switch other, err := f.changed(younger, f.x.Point().Seq); {
+		other, err := f.changed(younger, f.x.Point().Seq)
+		switch other.chunks = other.chunks.Without(f.holesOfBoth(younger, other.chunks)); {
 		case errors.Is(err, lsfs.ErrNoVolume): // it was deleted meanwhile
 		case err != nil:
 			return nil, d, err
-		case older == nil || len(other.chunks) <= len(d.chunks):
+		case older == nil || other.chunks.Count() <= d.chunks.Count():
 			return younger, other, nil
 		}
 	}
@@ -124,6 +122,13 @@ func (f *forgery) nearerOf(older, younger SnapshotCopy) (base SnapshotCopy, d di
 func (f *forgery) fromVolume() (difference, error) {
 	point := f.x.Point().Seq
 	d, err := f.changed(f.c, point)
+	holes := f.holesOfBoth(f.c, d.chunks)
+	if err == nil && f.live && len(holes) > 0 { // as in narrowByVolume
+		var moved vol.Chunks
+		moved, err = f.c.ChangedChunks(f.s.ctx, f.had)
+		holes = holes.Without(moved)
+	}
+	d.chunks = d.chunks.Without(holes)
 	if u := f.s.rest; err == nil && f.byBlocks() && u.away != nil && u.from <= point {
 		d.narrowByList(&f.s.v.mu, &u.away.changed, f.x.Blocks())
 	}
@@ -138,7 +143,7 @@ func (f *forgery) work(d *difference) int {
 	if !f.byBlocks() {
 		return d.blocks()
 	}
-	return d.blocks() - len(d.chunks)*(wire.ChunkBlocks-narrowedBlocks)
+	return d.blocks() - d.chunks.Count()*(wire.ChunkBlocks-narrowedBlocks)
 }
 
 // volumeIsNearer says whether the volume is less work than a snapshot that differs by d. After a rollback it may still
@@ -153,15 +158,20 @@ func (f *forgery) volumeIsNearer(d *difference) bool {
 
 // versioned is a copy or a snapshot, which knows the last operation on each chunk.
 type versioned interface {
-	ChangedChunks(ctx context.Context, since vol.Seq) ([]uint32, error)
+	ChangedChunks(ctx context.Context, since vol.Seq) (vol.Chunks, error)
 }
 
 // changed returns the chunks in which the snapshot may differ from a base. later is the younger of the two, and since
 // the point of the older one.
 func (f *forgery) changed(later versioned, since vol.Seq) (difference, error) {
 	chunks, err := later.ChangedChunks(f.s.ctx, since)
-	chunks = slices.DeleteFunc(union(chunks, nil, f.x.Blocks()), func(c uint32) bool { return annexFirst <= uint64(c) })
-	return difference{chunks: chunks}, err
+	return difference{chunks: chunks.Within(allChunks(f.x.Blocks()))}, err
+}
+
+// holesOfBoth returns those of the chunks that are holes in the snapshot and in a younger base. They need no new
+// version either: that of the base is high enough.
+func (f *forgery) holesOfBoth(base sparse, chunks vol.Chunks) vol.Chunks {
+	return holesOf(f.s.ctx, base, holesOf(f.s.ctx, f.x, chunks))
 }
 
 func (f *forgery) begin(base vol.ID) error {
@@ -176,8 +186,8 @@ func (f *forgery) fill(d *difference) error {
 	s.expect(int64(d.blocks()) * blockSize)
 	from := origin{x, x.ID(), x.Point().Seq}
 	again, err := s.sendMissed(from, d.listed)
-	s.expect(int64(len(again)) * chunkBytes)
-	chunks := append(d.chunks, again...)
+	s.expect(int64(again.Count()) * chunkBytes)
+	chunks := d.chunks.Union(again)
 	if s.chunkWork = chunkBytes; err == nil && f.byBlocks() {
 		err = s.sendScattered(from, x.Blocks(), chunks, new(uint32))
 	}

@@ -68,8 +68,8 @@ func TestForgeryFollowsAbsence(t *testing.T) {
 				since := nodes[1].pool.Snapshot(pair[0]).Point().Seq
 				want, _ := nodes[1].pool.Snapshot(pair[1]).ChangedChunks(t.Context(), since)
 				got, err := nodes[2].pool.Snapshot(pair[1]).ChangedChunks(t.Context(), since)
-				if err != nil || len(want) == 0 || len(union(got, want, size/blockSize)) != len(got) {
-					t.Errorf("snapshots %d differ in chunks %d, the replica knows of %d (%v)", pair, want, got, err)
+				if err != nil || len(want) == 0 || len(want.Without(got)) > 0 {
+					t.Errorf("snapshots %d differ in chunks %v, the replica knows of %v (%v)", pair, want, got, err)
 				}
 			}
 			b.equal()
@@ -106,6 +106,31 @@ func TestForgeryForNewReplica(t *testing.T) {
 		t.Errorf("the new replica stores %d bytes, the owner %d", got, own)
 	}
 	b.equal()
+}
+
+// TestForgeryFromOlderBase (Y7): a block is written and changed back between a base and a missed snapshot. Its chunk
+// gets a version all the same: a snapshot in between has other content there.
+func TestForgeryFromOlderBase(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	nodes, start, leave := b.listing(4 * chunkBytes)
+	a := nodes[1]
+	for i, content := range []uint64{1, 2, 1} {
+		a.write(t, 0, pattern(content, blockSize))
+		if err := a.Volume(1).TakeSnapshot(t.Context(), vol.ID(10+i)); err != nil {
+			t.Fatal(err)
+		}
+		if i == 0 {
+			leave(2)
+		}
+	}
+	a.write(t, chunkBytes, pattern(3, 3*chunkBytes)) // so the volume is no nearer
+	start(2, false)
+	b.inSync(1, 2)
+	changed, err := nodes[2].pool.Snapshot(12).ChangedChunks(t.Context(), a.pool.Snapshot(11).Point().Seq)
+	if err != nil || !changed.Has(0) {
+		t.Errorf("the replica knows of changes in %v (%v)", changed, err)
+	}
 }
 
 // differingPool calls a function before it compares two maps for the first time.

@@ -121,14 +121,11 @@ func (l *lostBlocks) add(chunk uint32, err error) bool {
 }
 
 // take returns the recorded chunks and blocks and clears the list.
-func (l *lostBlocks) take() (chunks []uint32, blocks []vol.BlockNo) {
+func (l *lostBlocks) take() (chunks vol.Chunks, blocks []vol.BlockNo) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for c := range l.blocks {
-		chunks = append(chunks, c)
-	}
-	slices.Sort(chunks)
-	for _, c := range chunks {
+	for _, c := range slices.Sorted(maps.Keys(l.blocks)) {
+		chunks.Add(c, c+1)
 		blocks = append(blocks, l.blocks[c])
 	}
 	l.blocks = nil

@@ -20,73 +20,70 @@ func (n *Node) ClearHoles() { n.clearHoles.Store(true) }
 
 // takeHoles removes the chunks that the replica can clear from a difference, and returns them: the holes in our copy.
 // If the map cannot be read all chunks stay, and comparing these meets the cause.
-func (s *resync) takeHoles(d *difference, c Copy) []uint32 {
+func (s *resync) takeHoles(d *difference, c Copy) vol.Chunks {
 	if !s.v.node.clearHoles.Load() {
 		return nil
 	}
-	listed := make([]uint32, len(d.listed))
-	for i := range d.listed {
-		listed[i] = d.listed[i].chunk
+	var listed vol.Chunks
+	for _, x := range d.listed {
+		listed.Add(x.chunk, x.chunk+1)
 	}
-	holes, _ := c.EmptyChunks(s.ctx, union(d.chunks, listed, c.Blocks()))
-	if len(holes) > 0 {
-		d.chunks = slices.DeleteFunc(slices.Clone(d.chunks), func(c uint32) bool { return among(holes, c) })
-		d.listed = slices.DeleteFunc(d.listed, func(x chunkBlocks) bool { return among(holes, x.chunk) })
-	}
+	holes := holesOf(s.ctx, c, d.chunks.Union(listed))
+	d.chunks = d.chunks.Without(holes)
+	d.listed = slices.DeleteFunc(d.listed, func(x chunkBlocks) bool { return holes.Has(x.chunk) })
 	return holes
 }
 
 // clear has the replica make holes of chunks, with this version. It returns the chunks that have to be compared
 // instead. After an error these are all the rest, and comparing them meets the cause.
-func (s *resync) clear(holes []uint32, version vol.Seq) (left []uint32) {
+func (s *resync) clear(holes vol.Chunks, version vol.Seq) (left vol.Chunks) {
 	head := binary.LittleEndian.AppendUint64(wire.Begin(nil), uint64(version))
-	for len(holes) > 0 {
-		some := holes[:min(len(holes), clearChunks)]
+	var equal vol.Chunks
+	unasked := holes.Count()
+	for some := range holes.Parts(clearChunks) {
 		rep, err := s.callBulk(wire.Clear, head, appendChunks(some, wire.MaxData))
 		if err != nil {
 			break
 		}
 		cleared, _ := parseChunks(rep.Data, 0)
-		for _, chunk := range some {
-			if !among(cleared, chunk) {
-				left = append(left, chunk)
-			} else if s.rest != nil {
+		for chunk := range cleared.Within(some).All() {
+			if equal.Add(chunk, chunk+1); s.rest != nil {
 				s.rest.done(chunk)
 			}
 		}
-		s.advance(int64(len(some)) * blockSize)
-		holes = holes[len(some):]
+		unasked -= some.Count()
+		s.advance(int64(some.Count()) * blockSize)
 	}
-	s.advance(int64(len(holes)) * blockSize)
-	return append(left, holes...)
+	s.advance(int64(unasked) * blockSize)
+	return holes.Without(equal)
 }
 
 // clear makes holes of chunks, and returns the list of them. The owner has seen the holes without a lock, so a chunk
 // that the live stream has changed is left out (Y13). In M3 there is no stream.
 func (f *filling) clear(c Copy, meta, data []byte) (cleared []byte, err error) {
 	chunks, err := parseChunks(data, 0)
-	if err != nil || len(meta) != 8 || len(chunks) > clearChunks {
+	if err != nil || len(meta) != 8 || chunks.Count() > clearChunks {
 		return nil, wire.ErrFrame
 	}
 	version, live, blocks := vol.Seq(binary.LittleEndian.Uint64(meta)), c.Meta().Inconsistent, c.Blocks()
-	chunks = union(chunks, nil, blocks)
+	chunks = existing(chunks, blocks)
 	for {
-		asked := len(chunks)
+		asked := chunks.Count()
 		err := f.aside.store(f.ctx, f.clearWorks(chunks, blocks, version), func() bool {
 			if live {
 				chunks = f.missed.untouched(chunks)
 			}
-			return len(chunks) == asked
+			return chunks.Count() == asked
 		})
-		if len(chunks) == asked {
+		if chunks.Count() == asked {
 			return appendChunks(chunks, wire.MaxData), err
 		}
 	}
 }
 
 // clearWorks builds an operation for each run of chunks, in a copy of so many blocks.
-func (f *filling) clearWorks(chunks []uint32, blocks uint64, version vol.Seq) (works []*work) {
-	for _, chunk := range chunks {
+func (f *filling) clearWorks(chunks vol.Chunks, blocks uint64, version vol.Seq) (works []*work) {
+	for chunk := range chunks.All() {
 		start, end := chunkRange(chunk, blocks)
 		if n := len(works); n > 0 && start != lsfs.AnnexStart {
 			if op := &works[n-1].op; op.Start+vol.BlockNo(op.Count) == start {

@@ -43,8 +43,8 @@ func TestHolesAreNotCompared(t *testing.T) {
 	if text := next(func() { start(2, false) }); !strings.Contains(text, " 4 chunks compared") {
 		t.Error(text)
 	}
-	if changed, err := nodes[2].pool.Copy(1).ChangedChunks(t.Context(), left); err != nil || len(changed) != chunks {
-		t.Errorf("%d chunks of the replica have changed (%v)", len(changed), err)
+	if changed, err := nodes[2].pool.Copy(1).ChangedChunks(t.Context(), left); err != nil || changed.Count() != chunks {
+		t.Errorf("%d chunks of the replica have changed (%v)", changed.Count(), err)
 	}
 	b.equal()
 }
@@ -114,7 +114,7 @@ type emptiedCopy struct {
 	then *atomic.Pointer[func()]
 }
 
-func (c emptiedCopy) EmptyChunks(ctx context.Context, chunks []uint32) ([]uint32, error) {
+func (c emptiedCopy) EmptyChunks(ctx context.Context, chunks vol.Chunks) (vol.Chunks, error) {
 	empty, err := c.Copy.EmptyChunks(ctx, chunks)
 	if f := c.then.Swap(nil); f != nil {
 		(*f)()

@@ -45,7 +45,7 @@ type absence struct {
 	// replica alone had changed when its first resync of this reign began, from the common point from on.
 	filled bool
 	from   vol.Seq
-	own    []uint32
+	own    vol.Chunks
 
 	// later has the blocks that changed after the stream of a resync broke off (Y10). It is nil if no resync waits
 	// to go on, or if recent did not reach back to the break.
@@ -193,7 +193,7 @@ func (m *missed) keep(blocks []vol.BlockNo, marks []bool) (news, sure bool) {
 		chunk := uint32(b / wire.ChunkBlocks)
 		set, known := m.stream.chunks[chunk]
 		switch {
-		case set.has(b%wire.ChunkBlocks) || !known && m.stream.whole.has(chunk):
+		case set.has(b%wire.ChunkBlocks) || !known && m.stream.whole.Has(chunk):
 			marks[i], news = true, true
 		case !known && m.stream.full:
 			return news, false
@@ -204,14 +204,16 @@ func (m *missed) keep(blocks []vol.BlockNo, marks []bool) (news, sure bool) {
 
 // untouched returns those of the chunks in which the live stream has certainly changed nothing. Called with mu, at a
 // replica.
-func (m *missed) untouched(chunks []uint32) []uint32 {
+func (m *missed) untouched(chunks vol.Chunks) (same vol.Chunks) {
 	if m.stream == nil || m.stream.full {
 		return nil
 	}
-	return slices.DeleteFunc(chunks, func(c uint32) bool {
-		_, changed := m.stream.chunks[c]
-		return changed || m.stream.whole.has(c)
-	})
+	for c := range chunks.All() {
+		if _, changed := m.stream.chunks[c]; !changed && !m.stream.whole.Has(c) {
+			same.Add(c, c+1)
+		}
+	}
+	return same
 }
 
 // span is the range of blocks that an operation changes.

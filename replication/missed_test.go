@@ -154,7 +154,7 @@ type askedCopy struct {
 	then *atomic.Pointer[func()]
 }
 
-func (c askedCopy) ChangedChunks(ctx context.Context, since vol.Seq) ([]uint32, error) {
+func (c askedCopy) ChangedChunks(ctx context.Context, since vol.Seq) (vol.Chunks, error) {
 	if f := c.then.Swap(nil); f != nil {
 		(*f)()
 	}
@@ -299,7 +299,8 @@ func TestStreamedRun(t *testing.T) {
 	if !sure || !slices.Equal(brought, []bool{false, true, true, true, false}) {
 		t.Errorf("brought: %v, sure: %t", brought, sure)
 	}
-	if got := m.untouched([]uint32{0, 1, 4, runLeast + 2, runLeast + 3}); !slices.Equal(got, []uint32{0, runLeast + 3}) {
+	got := m.untouched(vol.ChunksOf(0, 1, 4, runLeast+2, runLeast+3))
+	if !slices.Equal(got, vol.ChunksOf(0, runLeast+3)) {
 		t.Errorf("untouched are %v", got)
 	}
 }

@@ -271,7 +271,7 @@ func (x *noted) appendTo(b []byte) []byte {
 	b = binary.LittleEndian.AppendUint64(b, uint64(x.since))
 	b = binary.LittleEndian.AppendUint32(b, uint32(len(x.changed.whole)))
 	for _, r := range x.changed.whole {
-		b = binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint32(b, r.first), r.end)
+		b = binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint32(b, r.First), r.End)
 	}
 	for chunk, set := range x.changed.chunks {
 		b = binary.LittleEndian.AppendUint32(b, chunk)
@@ -336,11 +336,11 @@ func readNote(lists map[noteKey]*noted, b []byte, room *atomic.Int64) bool {
 	x = &noted{since: vol.Seq(binary.LittleEndian.Uint64(b)), last: last, changed: newBlockSet(room)}
 	runs := binary.LittleEndian.Uint32(b[8:])
 	for b = b[12:]; runs > 0; runs-- {
-		r := chunkRun{binary.LittleEndian.Uint32(b), binary.LittleEndian.Uint32(b[4:])}
-		if r.end <= r.first {
+		first, end := binary.LittleEndian.Uint32(b), binary.LittleEndian.Uint32(b[4:])
+		if end <= first {
 			return false
 		}
-		x.changed.whole.add(r)
+		x.changed.whole.Add(first, end)
 		b = b[8:]
 	}
 	for ; len(b) >= 4+8*len(blockBits{}); b = b[4+8*len(blockBits{}):] {

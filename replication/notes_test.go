@@ -90,8 +90,7 @@ func TestNotes(t *testing.T) {
 						unsure = append(unsure, uint32(c.at/wire.ChunkBlocks))
 					}
 				}
-				slices.Sort(unsure)
-				a.begin(past, slices.Compact(unsure))
+				a.begin(past, vol.ChunksOf(unsure...))
 				past.changed.free()
 				close(a.past)
 				extended = true
@@ -128,7 +127,7 @@ func TestNotes(t *testing.T) {
 				if has && c.id.Seq > a.since && !set.has(c.at%wire.ChunkBlocks) {
 					t.Fatalf("seed %d, life %d: the list lacks block %d of operation %d", seed, life, c.at, c.id.Seq)
 				}
-				if has || a.changed.whole.has(uint32(c.at/wire.ChunkBlocks)) {
+				if has || a.changed.whole.Has(uint32(c.at/wire.ChunkBlocks)) {
 					known++
 				}
 			}

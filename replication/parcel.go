@@ -3,7 +3,6 @@ package replication
 import (
 	"errors"
 	"math"
-	"slices"
 	"sync"
 
 	"github.com/twinsan/twinsan/dedup"
@@ -33,7 +32,7 @@ func (n *Node) SendSparse() { n.sendSparse.Store(true) }
 // absence returns the list of the blocks that the replica missed (Y11), and the chunks that only the replica has
 // changed. These are theirs, or, if an earlier resync has already changed the replica, the chunks that were found then.
 // The list is nil if it does not cover all operations after the common point.
-func (s *resync) absence(pos *wire.Position, from vol.Seq, theirs []uint32) (*absence, []uint32) {
+func (s *resync) absence(pos *wire.Position, from vol.Seq, theirs vol.Chunks) (*absence, vol.Chunks) {
 	v := s.v
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -79,12 +78,13 @@ func (s *resync) narrow(d *difference, a *absence, resumed bool) {
 
 // sendMissed sends the listed blocks. It returns the chunks that have to be compared too, because a block in them
 // cannot be read, or cannot be sent in this way.
-func (s *resync) sendMissed(from origin, list []chunkBlocks) (again []uint32, err error) {
+func (s *resync) sendMissed(from origin, list []chunkBlocks) (vol.Chunks, error) {
 	if len(list) == 0 {
 		return nil, s.ctx.Err()
 	}
 	var mu sync.Mutex
-	err = s.eachParcel(s.parcelsOf(from.source, list), func(blocks []vol.BlockNo) error {
+	var again []uint32
+	err := s.eachParcel(s.parcelsOf(from.source, list), func(blocks []vol.BlockNo) error {
 		unsent, err := s.sendOrName(from, blocks)
 		mu.Lock()
 		again = append(again, unsent...)
@@ -92,8 +92,7 @@ func (s *resync) sendMissed(from origin, list []chunkBlocks) (again []uint32, er
 		s.advance(int64(len(blocks)) * blockSize)
 		return err
 	})
-	slices.Sort(again)
-	return slices.Compact(again), err
+	return vol.ChunksOf(again...), err
 }
 
 // sendOrName sends blocks as a parcel, or names their chunks if they have to be compared instead. If the owner cannot

@@ -22,7 +22,7 @@ func (v *Volume) extend(peer NodeID, a *absence, opens vol.Seq) {
 	last := opens - 1
 	past := v.node.notes.before(noteKey{v.id, a.replica}, c.Meta().EpochLog, last, &v.node.missedRoom)
 	defer past.changed.free()
-	var unsure []uint32
+	var unsure vol.Chunks
 	if past.last.Seq < last {
 		var err error
 		if unsure, err = c.ChangedChunks(v.node.ctx, past.last.Seq); err != nil {
@@ -32,7 +32,7 @@ func (v *Volume) extend(peer NodeID, a *absence, opens vol.Seq) {
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.missed.away[peer] == a && a.changed.chunks != nil && len(unsure) <= missedRoom {
+	if v.missed.away[peer] == a && a.changed.chunks != nil && unsure.Count() <= missedRoom {
 		a.begin(past, unsure)
 	}
 }
@@ -65,18 +65,17 @@ func (x *noted) endsIn(history []vol.OpID, last vol.Seq) bool {
 }
 
 // begin makes the list begin where past did. unsure are the chunks that have changed since past ended.
-func (a *absence) begin(past *noted, unsure []uint32) {
+func (a *absence) begin(past *noted, unsure vol.Chunks) {
 	a.changed.precede(&past.changed, unsure)
 	a.since, a.rewrite = past.since, true
 }
 
-// precede adds what changed before the set began (Y11). unsure are chunks, ascending, of which neither set may have all
-// blocks.
-func (b *blockSet) precede(past *blockSet, unsure []uint32) {
-	b.whole = joinRuns(b.whole, past.whole, unsure)
+// precede adds what changed before the set began (Y11). unsure are chunks of which neither set may have all blocks.
+func (b *blockSet) precede(past *blockSet, unsure vol.Chunks) {
+	b.whole = b.whole.Union(past.whole).Union(unsure)
 	for chunk := range b.chunks {
 		_, known := past.chunks[chunk]
-		if b.whole.has(chunk) || past.full && !known {
+		if b.whole.Has(chunk) || past.full && !known {
 			delete(b.chunks, chunk)
 			b.room.Add(1)
 		}
@@ -85,7 +84,7 @@ func (b *blockSet) precede(past *blockSet, unsure []uint32) {
 		delete(past.chunks, chunk)
 		b.room.Add(1)
 		set, known := b.chunks[chunk]
-		if b.whole.has(chunk) || !known && !b.takes() {
+		if b.whole.Has(chunk) || !known && !b.takes() {
 			continue
 		}
 		set.join(&blocks)

@@ -90,12 +90,12 @@ type Copy interface {
 	// least one.
 	Extents(ctx context.Context, start, end vol.BlockNo, dst []lsfs.Extent) ([]lsfs.Extent, error)
 	// EmptyChunks returns those of the chunks that are holes. It may miss some.
-	EmptyChunks(ctx context.Context, chunks []uint32) ([]uint32, error)
+	EmptyChunks(ctx context.Context, chunks vol.Chunks) (vol.Chunks, error)
 	// Meta and SetMeta read and change the replica's position and state; changes are durable on return.
 	Meta() lsfs.Meta
 	SetMeta(ctx context.Context, m lsfs.Meta) error
 	// ChangedChunks lists chunks with a version above since; ChunkVersions reads versions from first on.
-	ChangedChunks(ctx context.Context, since vol.Seq) ([]uint32, error)
+	ChangedChunks(ctx context.Context, since vol.Seq) (vol.Chunks, error)
 	ChunkVersions(ctx context.Context, first uint32, dst []vol.Seq) error
 	// AdmitSnapshot and AdmitRollback return the reason why the operation would be refused, or nil;
 	// they do no I/O.
@@ -153,7 +153,8 @@ type SnapshotCopy interface {
 	ByPlace(blocks []vol.BlockNo)
 	Tour() *tour.Tour
 	Expect(blocks []vol.BlockNo)
-	ChangedChunks(ctx context.Context, since vol.Seq) ([]uint32, error)
+	EmptyChunks(ctx context.Context, chunks vol.Chunks) (vol.Chunks, error)
+	ChangedChunks(ctx context.Context, since vol.Seq) (vol.Chunks, error)
 	ChunkVersions(ctx context.Context, first uint32, dst []vol.Seq) error
 	Repair(ctx context.Context, block vol.BlockNo, intact dedup.Block) error
 	RepairChosen(ctx context.Context, start vol.BlockNo, index []uint32, donor lsfs.Donor) (replaced int, err error)
@@ -222,6 +223,7 @@ func (p localPool) CreateCopyFrom(ctx context.Context, id vol.ID, blocks uint64,
 
 // chunkSource is the source of a chunk's contents: a copy or a snapshot.
 type chunkSource interface {
+	sparse
 	Fingerprints(ctx context.Context, start vol.BlockNo, dst []dedup.Fingerprint) error
 	ReadChosen(ctx context.Context, start vol.BlockNo, index []uint32, dst []dedup.Block, buf []byte) error
 	ByPlace(blocks []vol.BlockNo)

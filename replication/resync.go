@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -187,7 +186,7 @@ func (s *resync) whole() error {
 
 // differs returns the work of this attempt: the changes of both copies after the common point (Y1), or the rest of an
 // earlier attempt (Y10). from is the common point, and theirs are the replica's changed chunks.
-func (s *resync) differs(c Copy, pos *wire.Position, from vol.Seq, theirs []uint32) (d difference, err error) {
+func (s *resync) differs(c Copy, pos *wire.Position, from vol.Seq, theirs vol.Chunks) (d difference, err error) {
 	away, theirs := s.absence(pos, from, theirs)
 	seen := from
 	var unsent []chunkBlocks
@@ -202,14 +201,14 @@ func (s *resync) differs(c Copy, pos *wire.Position, from vol.Seq, theirs []uint
 	if d.chunks = fresh; away != nil {
 		s.narrow(&d, away, u != nil)
 	}
-	d.chunks = union(d.chunks, theirs, c.Blocks())
+	d.chunks = existing(d.chunks.Union(theirs), c.Blocks())
 	// The replica may have to rebuild pages of its map, and each page leads to two chunks.
 	if from == 0 && pos.Durable.Epoch != 0 {
-		beside := slices.Clone(d.chunks)
-		for i := range beside {
-			beside[i] ^= 1
+		var pairs vol.Chunks
+		for _, r := range d.chunks {
+			pairs.Add(r.First&^1, r.End+r.End%2)
 		}
-		d.chunks = union(d.chunks, beside, c.Blocks())
+		d.chunks = existing(pairs, c.Blocks())
 	}
 	d.list(unsent)
 	s.begins(from, d, away, u)
@@ -220,19 +219,18 @@ func (s *resync) differs(c Copy, pos *wire.Position, from vol.Seq, theirs []uint
 // open (Y3).
 func (s *resync) transfer(c Copy, from vol.Seq, d difference) error {
 	v := s.v
-	var holes []uint32
+	var holes vol.Chunks
 	if from < s.mirrored { // else their new version would leave no trace (Y1)
 		holes = s.takeHoles(&d, c)
 	}
-	missed := int64(d.listedBlocks()) * blockSize
 	s.presume(0)
-	s.expect(missed + int64(len(holes))*blockSize + int64(len(d.chunks))*chunkBytes)
-	v.log.Info("resync starts", "peer", s.peer, "from", from, "chunks", len(d.chunks), "holes", len(holes))
+	s.expect(int64(d.blocks()+holes.Count()) * blockSize)
+	v.log.Info("resync starts", "peer", s.peer, "from", from, "chunks", d.chunks.Count(), "holes", holes.Count())
 	if s.news() {
 		text := fmt.Sprintf("volume %d: node %d is filled from operation %d on: ", v.id, s.peer, from) +
-			fmt.Sprintf("%d MiB to compare, %d MiB that it missed", len(d.chunks), missed>>20)
+			fmt.Sprintf("%d MiB to compare, %d MiB that it missed", d.chunks.Count(), d.listedBlocks()*blockSize>>20)
 		if len(holes) > 0 {
-			text += fmt.Sprintf(", %d MiB of holes", len(holes))
+			text += fmt.Sprintf(", %d MiB of holes", holes.Count())
 		}
 		v.node.cfg.Event(levelInfo, "resync-started", text)
 	}
@@ -241,10 +239,10 @@ func (s *resync) transfer(c Copy, from vol.Seq, d difference) error {
 	if err != nil {
 		return err
 	}
-	again = append(left, again...)
+	again = again.Union(left)
 	s.rest.compares(again, c.Blocks())
-	s.expect(int64(len(again)) * chunkBytes)
-	chunks := slices.Concat(d.chunks, again)
+	s.expect(int64(again.Count()) * chunkBytes)
+	chunks := d.chunks.Union(again)
 	if from < s.mirrored && v.node.sendMissed.Load() { // as for a list (Y11)
 		if err := s.sendScattered(origin{source: c}, c.Blocks(), chunks, &s.rest.toured); err != nil {
 			return err
@@ -306,12 +304,11 @@ func (s *resync) level(c Copy, pos wire.Position, m lsfs.Meta) error {
 	if err != nil {
 		return err
 	}
-	d := difference{chunks: union(ours, theirs, c.Blocks())}
+	d := difference{chunks: existing(ours.Union(theirs), c.Blocks())}
 	s.v.log.Info("replica has all operations of the owner", "peer", s.peer, "from", from.Seq,
-		"ours", m.Durable.Seq, "theirs", pos.Durable.Seq, "chunks", len(d.chunks))
+		"ours", m.Durable.Seq, "theirs", pos.Durable.Seq, "chunks", d.chunks.Count())
 	left := s.clear(s.takeHoles(&d, c), m.Durable.Seq)
-	d.chunks = append(d.chunks, left...)
-	if err := s.copyChunks(c, d.chunks, false); err != nil {
+	if err := s.copyChunks(c, d.chunks.Union(left), false); err != nil {
 		return err
 	}
 	if err := s.snapshots(c, false); err != nil {
@@ -323,7 +320,7 @@ func (s *resync) level(c Copy, pos wire.Position, m lsfs.Meta) error {
 	return err
 }
 
-func (s *resync) start(c Copy, from vol.OpID, mode byte) ([]uint32, error) {
+func (s *resync) start(c Copy, from vol.OpID, mode byte) (vol.Chunks, error) {
 	rep, err := s.call(wire.SyncStart, append(wire.AppendOpID(nil, from), mode), nil)
 	if err != nil {
 		return nil, err
@@ -371,7 +368,7 @@ func (s *resync) mirror(c Copy) error {
 	return s.stored()
 }
 
-func (s *resync) copyChunks(c Copy, chunks []uint32, locked bool) error {
+func (s *resync) copyChunks(c Copy, chunks vol.Chunks, locked bool) error {
 	return s.eachChunk(chunks, func(chunk uint32) error {
 		err := s.copyChunk(c, chunk, locked)
 		if err == nil && s.rest != nil {
@@ -385,11 +382,11 @@ func (s *resync) copyChunks(c Copy, chunks []uint32, locked bool) error {
 }
 
 // eachChunk calls f for chunks of the copy or of a snapshot, side by side, until one call fails.
-func (s *resync) eachChunk(chunks []uint32, f func(chunk uint32) error) error {
-	s.compared.Add(int64(len(chunks)))
+func (s *resync) eachChunk(chunks vol.Chunks, f func(chunk uint32) error) error {
+	s.compared.Add(int64(chunks.Count()))
 	g, ctx := errgroup.WithContext(s.ctx)
 	g.SetLimit(quietChunks)
-	for _, chunk := range chunks {
+	for chunk := range chunks.All() {
 		if ctx.Err() != nil {
 			break
 		}
@@ -418,7 +415,7 @@ func (s *resync) awaitLost(c Copy) error {
 		if len(chunks) == 0 {
 			return nil
 		}
-		s.compared.Add(-int64(len(chunks))) // copyChunks counts them again
+		s.compared.Add(-int64(chunks.Count())) // copyChunks counts them again
 		v.owner.givenUp.tellBlocked(fmt.Sprintf(
 			"volume %d: node %d cannot come in sync: no copy of blocks (of 4 KiB) can be read "+
 				"in %d places: %s; hosts get MEDIUM ERROR there. Overwrite them, and the resync goes on", v.id,

@@ -3,6 +3,7 @@ package replication
 import (
 	"cmp"
 	"errors"
+	"math"
 	"slices"
 	"sync/atomic"
 
@@ -37,23 +38,30 @@ const (
 
 // sendScattered sends the scattered blocks of chunks that are about to be copied. size counts the source's blocks. It
 // skips the chunks before *toured, and moves that mark as it goes on.
-func (s *resync) sendScattered(from origin, size uint64, chunks []uint32, toured *uint32) (err error) {
-	rest := slices.DeleteFunc(union(chunks, nil, size), func(c uint32) bool { return c < *toured })
+func (s *resync) sendScattered(from origin, size uint64, chunks vol.Chunks, toured *uint32) (err error) {
+	rest := existing(chunks, size).Within(vol.Chunks{{First: *toured, End: math.MaxUint32}})
 	if len(rest) == 0 {
 		return nil
 	}
 	x := scattered{s: s, origin: from, size: size, tour: from.source.Tour()}
-	for x.tour != nil && len(rest) > 0 && err == nil {
-		some := rest[:min(len(rest), surveyedChunks)]
-		rest = rest[len(some):]
-		if err = x.survey(some); err == nil && (s.tours.ends(x.tour, len(some)*wire.ChunkBlocks) || len(rest) == 0) {
+	if x.tour == nil {
+		return nil
+	}
+	left := rest.Count()
+	for part := range rest.Parts(surveyedChunks) {
+		some := slices.Collect(part.All())
+		left -= len(some)
+		if err = x.survey(some); err == nil && (s.tours.ends(x.tour, len(some)*wire.ChunkBlocks) || left == 0) {
 			err = s.eachParcel(x.tour.Take(wire.ChunkBlocks), x.send)
 		}
-		if err == nil && x.tour.Empty() {
+		if err != nil {
+			break
+		}
+		if x.tour.Empty() {
 			*toured = some[len(some)-1] + 1
 		}
 	}
-	s.chunkWork -= x.done.Load() / int64(len(chunks))
+	s.chunkWork -= x.done.Load() / int64(chunks.Count())
 	if errors.Is(err, link.ErrAgain) {
 		return nil
 	}

@@ -840,10 +840,10 @@ func TestGivenUpWhileForged(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.cancel()
-	if err := s.copyChunks(v.localCopy(), []uint32{0}, true); err == nil {
+	if err := s.copyChunks(v.localCopy(), vol.ChunksOf(0), true); err == nil {
 		t.Error("chunks that were not sent count as copied")
 	}
-	if err := f.fill(&difference{chunks: []uint32{0}}); err == nil {
+	if err := f.fill(&difference{chunks: vol.ChunksOf(0)}); err == nil {
 		t.Error("a snapshot of which nothing was sent counts as whole")
 	}
 	time.Sleep(100 * time.Millisecond) // in which the replica could hear that it is whole

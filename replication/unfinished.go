@@ -29,8 +29,8 @@ type unfinished struct {
 	sent    int64       // bytes, by the last attempt
 
 	mu     sync.Mutex    // guards the rest while chunks or parcels are under way
-	chunks []uint32      // chunks to compare, ascending
-	equal  []bool        // by index of chunks: made equal
+	chunks vol.Chunks    // to compare
+	equal  vol.Chunks    // were made equal
 	listed []chunkBlocks // blocks to send, of other chunks; ascending
 }
 
@@ -38,9 +38,7 @@ type unfinished struct {
 func (u *unfinished) done(chunk uint32) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if i, found := slices.BinarySearch(u.chunks, chunk); found {
-		u.equal[i] = true
-	}
+	u.equal.Add(chunk, chunk+1)
 	if set := u.blocksOf(chunk); set != nil {
 		*set = blockBits{}
 	}
@@ -68,20 +66,13 @@ func (u *unfinished) blocksOf(chunk uint32) *blockBits {
 
 // compares adds chunks to compare, in a copy of so many blocks. Their listed blocks are not all that may be left of
 // them: a copy of a chunk that is given up may still replace what the stream brings (Y4).
-func (u *unfinished) compares(chunks []uint32, blocks uint64) {
+func (u *unfinished) compares(chunks vol.Chunks, blocks uint64) {
 	u.dropDone()
-	u.chunks = union(u.chunks, chunks, blocks)
-	u.equal = make([]bool, len(u.chunks))
+	u.chunks = existing(u.chunks.Union(chunks), blocks)
 }
 
 // dropDone keeps only the work that is left. No chunk or parcel is under way.
 func (u *unfinished) dropDone() {
-	left := make([]uint32, 0, len(u.chunks))
-	for i, c := range u.chunks {
-		if !u.equal[i] {
-			left = append(left, c)
-		}
-	}
-	u.chunks, u.equal = left, nil
+	u.chunks, u.equal = u.chunks.Without(u.equal), nil
 	u.listed = slices.DeleteFunc(u.listed, func(x chunkBlocks) bool { return x.blocks == blockBits{} })
 }

@@ -1,5 +1,5 @@
 // Package vol has the numbers by which every floor speaks of a volume: the volume's own, those of its blocks, and
-// those of its operations. Sizes in bytes are here too, as people write them.
+// those of its operations. Sets of chunks are here too, and sizes in bytes as people write them.
 package vol
 
 // ID names a volume or a snapshot in the whole cluster. It is never reused; zero is no volume.

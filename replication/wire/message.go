@@ -84,6 +84,10 @@ const (
 	// block (tour.Spot), or nothing if the order of reads does not matter. The header names no volume, so programs that
 	// do not know the method answer StatusAbsent.
 	Spots Method = 28
+	// Filled asks which chunks may have data. Meta: the id of a volume or snapshot, u64. Data: chunks, as in the reply
+	// to Changed. Reply: those that are not known to be holes, in the same form. The header names no volume, as for
+	// Spots.
+	Filled Method = 29
 )
 
 // Status of a Reply, in the frame's Flags.

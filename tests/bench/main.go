@@ -205,6 +205,7 @@ func (b *bench) tables() []table {
 		{b.rows == largeAbsenceRows || b.rows == snapAbsenceRows, b.largeAbsenceTable},
 		{b.rows == manyAbsenceRows, b.manyAbsenceTable},
 		{b.rows == deepAbsenceRows, b.deepAbsenceTable},
+		{b.rows == thinRows, b.thinTable},
 		{b.rows == sizeRows, b.sizeTable},
 		{b.rows == agedRows, b.agedTable},
 		{b.rows == capacityRows, b.capacityTable},

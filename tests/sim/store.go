@@ -507,13 +507,13 @@ func (c *localCopy) Extents(_ context.Context, start, end vol.BlockNo, dst []lsf
 	return dst, err
 }
 
-func (c *localCopy) EmptyChunks(_ context.Context, chunks []uint32) (empty []uint32, err error) {
+func (c *localCopy) EmptyChunks(_ context.Context, chunks vol.Chunks) (empty vol.Chunks, err error) {
 	err = c.with(func(v *diskVolume) error {
-		mapped := map[uint32]bool{}
+		var mapped []uint32
 		for no := range v.at {
-			mapped[uint32(no/wire.ChunkBlocks)] = true
+			mapped = append(mapped, uint32(no/wire.ChunkBlocks))
 		}
-		empty = slices.DeleteFunc(slices.Clone(chunks), func(c uint32) bool { return mapped[c] })
+		empty = chunks.Without(vol.ChunksOf(mapped...))
 		return nil
 	})
 	c.s.look() // after it: the answer gets old
@@ -551,21 +551,21 @@ func (c *localCopy) SetMeta(ctx context.Context, m lsfs.Meta) error {
 	})
 }
 
-func (c *localCopy) ChangedChunks(_ context.Context, since vol.Seq) (list []uint32, err error) {
+func (c *localCopy) ChangedChunks(_ context.Context, since vol.Seq) (vol.Chunks, error) {
 	c.s.look()
 	c.s.meddle()
 	defer c.s.meddle()
-	err = c.with(func(v *diskVolume) error {
+	var list []uint32
+	err := c.with(func(v *diskVolume) error {
 		for k, s := range v.versions {
 			if s > since && (vol.BlockNo(k)*wire.ChunkBlocks >= lsfs.AnnexStart ||
 				uint64(k)*wire.ChunkBlocks < v.blocks) {
 				list = append(list, k)
 			}
 		}
-		slices.Sort(list)
 		return nil
 	})
-	return list, err
+	return vol.ChunksOf(list...), err
 }
 
 func (c *localCopy) ChunkVersions(_ context.Context, first uint32, dst []vol.Seq) error {
