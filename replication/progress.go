@@ -27,6 +27,9 @@ const (
 	// The speed of a span ago counts for a third. The span is an eighth of the time so far, within these bounds: the
 	// time left of a long resync should not jump with each burst of the hosts.
 	progressSpanLeast, progressSpanMost = 2 * time.Second, time.Minute
+	// A resync that stands still for a span, and for progressStill, has no known speed. Else its time left would grow
+	// to weeks within a minute.
+	progressStill = 5 * time.Second
 )
 
 // expect adds work, and advance records that some is done.
@@ -64,12 +67,16 @@ func (p *progress) measure(now Instant) {
 		}
 		return
 	}
-	if now-p.at < progressEvery {
+	span := min(max(time.Duration(now-p.first)/8, progressSpanLeast), progressSpanMost)
+	if done == p.seen && time.Duration(now-p.at) >= max(span, progressStill) {
+		p.pause()
+	}
+	if done == p.seen || now-p.at < progressEvery {
 		return
 	}
 	took := time.Duration(now - p.at).Seconds()
 	speed := float64(done-p.seen) / took
-	switch span := min(max(time.Duration(now-p.first)/8, progressSpanLeast), progressSpanMost); {
+	switch {
 	case p.speed > 0:
 		p.speed += (speed - p.speed) * min(took/span.Seconds(), 1)
 	case now-p.first >= progressWarm:

@@ -33,6 +33,14 @@ func TestTimeLeft(t *testing.T) {
 	near(4 * time.Second)
 	run(8*time.Second, 16<<20)
 	near(24 * time.Second)
+	// While the resync stands still the time does not grow, and soon it is not known.
+	run(4*time.Second, 0)
+	near(24 * time.Second)
+	if run(2*time.Second, 0); p.left() != 0 {
+		t.Errorf("%s are left of a resync that stands still", p.left())
+	}
+	run(4*time.Second, 16<<20)
+	near(20 * time.Second)
 	p.done.Store(1 << 30)
 	if p.left() != 0 {
 		t.Errorf("%s are left at the end", p.left())
