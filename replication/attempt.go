@@ -31,8 +31,9 @@ type resync struct {
 	rest      *unfinished // the work that is left; nil before it is known
 	vain      vainWork    // zero: the attempt has not failed at a snapshot
 	tours     tourLength
-	chunkWork int64 // progress for a copied chunk: less than its bytes if blocks went ahead (Y14)
-	calls     int   // with mu of the volume: calls that the replica has not answered
+	unforged  snapshotWork // counts in the total
+	chunkWork int64        // progress for a copied chunk: less than its bytes if blocks went ahead (Y14)
+	calls     int          // with mu of the volume: calls that the replica has not answered
 }
 
 const chunkBytes = wire.ChunkBlocks * blockSize

@@ -67,6 +67,9 @@ func (d *difference) narrowByList(mu *sync.Mutex, list *blockSet, blocks uint64)
 	d.chunks = whole
 }
 
+// mostListed is how many blocks of a chunk may differ from the base, if they are to be sent singly.
+const mostListed = wire.ChunkBlocks / 2
+
 // narrowByMaps replaces chunks by the blocks in which the maps of a base and a snapshot differ. A chunk stays if most
 // of it differs. If the maps cannot be compared all chunks stay, and comparing these meets the cause.
 // A chunk without a difference keeps a block only if the base is older: the version of a younger one is high enough.
@@ -79,7 +82,7 @@ func (d *difference) narrowByMaps(ctx context.Context, pool SnapshotPool, base v
 		switch n := set.count(); {
 		case err != nil:
 			return
-		case n > wire.ChunkBlocks/2:
+		case n > mostListed:
 			narrow.chunks.Add(c, c+1)
 		case n > 0:
 			narrow.listed = append(narrow.listed, chunkBlocks{c, set})

@@ -103,5 +103,5 @@ func (s *resync) estimate(from vol.Seq) (int64, error) {
 		d.narrowByList(&v.mu, &a.changed, c.Blocks())
 	}
 	holes := s.takeHoles(&d, c)
-	return int64(d.blocks()+holes.Count()) * blockSize, err
+	return int64(d.blocks()+holes.Count())*blockSize + s.missedWork(c, from).sum(), err
 }

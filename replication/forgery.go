@@ -183,7 +183,8 @@ func (f *forgery) begin(base vol.ID) error {
 // fill makes the snapshot that is being forged equal to ours, and seals it (Y7).
 func (f *forgery) fill(d *difference) error {
 	s, x := f.s, f.x
-	s.expect(int64(d.blocks()) * blockSize)
+	s.expect(int64(d.blocks())*blockSize + sealWork - s.unforged.take(x.ID()))
+	defer s.advance(sealWork)
 	from := origin{x, x.ID(), x.Point().Seq}
 	again, err := s.sendMissed(from, d.listed)
 	s.expect(int64(again.Count()) * chunkBytes)

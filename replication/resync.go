@@ -223,8 +223,9 @@ func (s *resync) transfer(c Copy, from vol.Seq, d difference) error {
 	if from < s.mirrored { // else their new version would leave no trace (Y1)
 		holes = s.takeHoles(&d, c)
 	}
+	s.unforged = s.missedWork(c, from)
 	s.presume(0)
-	s.expect(int64(d.blocks()+holes.Count()) * blockSize)
+	s.expect(int64(d.blocks()+holes.Count())*blockSize + s.unforged.sum())
 	v.log.Info("resync starts", "peer", s.peer, "from", from, "chunks", d.chunks.Count(), "holes", holes.Count())
 	if s.news() {
 		text := fmt.Sprintf("volume %d: node %d is filled from operation %d on: ", v.id, s.peer, from) +

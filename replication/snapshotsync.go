@@ -37,6 +37,10 @@ func (s *resync) snapshots(c Copy, live bool) error {
 	if err != nil {
 		return err
 	}
+	for id := range have {
+		s.expect(-s.unforged.take(id))
+	}
+	defer func() { s.expect(-s.unforged.sum()) }() // of snapshots that are deleted or come by the stream
 	missing := 0
 	for i, x := range slices.Backward(ours) {
 		if have[x.ID()] {
