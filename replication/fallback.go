@@ -149,20 +149,11 @@ func (f *fallbacks) restore(ctx context.Context, c Copy) (bool, error) {
 		return false, nil
 	}
 	at := c.Meta().Durable
-	done := make(chan error, 1)
-	f.pool.Append(&lsfs.Op{
+	if err := appendOne(ctx, f.pool, &lsfs.Op{
 		Kind: lsfs.OpRollback, Volume: f.id, ID: vol.OpID{Epoch: at.Epoch, Seq: at.Seq + 1}, Snapshot: x.ID(),
 		Start: vol.BlockNo(f.size.SizeBytes() / blockSize),
-		Done:  func(_ *lsfs.Op, err error) { done <- err },
-	})
-	f.pool.Kick()
-	select {
-	case err := <-done:
-		if err != nil {
-			return false, fmt.Errorf("go back to operation %d of epoch %d: %w", x.Point().Seq, x.Point().Epoch, err)
-		}
-	case <-ctx.Done():
-		return false, ctx.Err()
+	}); err != nil {
+		return false, fmt.Errorf("go back to operation %d of epoch %d: %w", x.Point().Seq, x.Point().Epoch, err)
 	}
 	return true, f.size.regrow(ctx, c)
 }

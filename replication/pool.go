@@ -162,6 +162,20 @@ type SnapshotCopy interface {
 	GiveUp(ctx context.Context, block vol.BlockNo, fp dedup.Fingerprint) (again bool, err error)
 }
 
+// appendOne has a pool store an operation that is not part of any stream, and waits for it.
+func appendOne(ctx context.Context, pool Pool, op *lsfs.Op) error {
+	done := make(chan error, 1)
+	op.Done = func(_ *lsfs.Op, err error) { done <- err }
+	pool.Append(op)
+	pool.Kick()
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
 // Local wraps a node's store as a Pool.
 func Local(s *lsfs.Store) Pool { return localPool{s} }
 

@@ -46,6 +46,7 @@ func (v *Volume) promise(ctx context.Context, l *link.Link, e vol.Epoch) (pos wi
 	v.mu.Unlock()
 	v.copy.filling.begin()
 	err = v.hush(func(c Copy) error {
+		v.takeOrigin(ctx, c)
 		if err := v.regrow(ctx, c); err != nil { // a rollback of our own reign may have left the copy smaller
 			return err
 		}

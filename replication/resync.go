@@ -35,6 +35,10 @@ func (v *Volume) startResyncs() {
 		from := (*v.node.peers.Load())[r.Node].stands(v.id)
 		s.queued, s.turn.copies = v.node.now(), len(v.g.Record().InSync)
 		s.turn.work = missing(v.g.Record(), from, v.next, v.size.Load()/blockSize)
+		s.turn.of, s.turn.from = replicaOf{v.id, r.Node}, from
+		if x := v.originAt(r.Node); x != nil && from == 0 {
+			s.turn.origin, s.turn.originPoint, from = replicaOf{x.Volume(), r.Node}, x.Point().Seq, born.Seq
+		}
 		s.turn.estimate = func() (int64, error) { return s.estimate(from) }
 		s.ctx, s.cancel = context.WithCancel(v.node.ctx)
 		v.owner.syncing[r.Node] = &s.resyncState
@@ -107,7 +111,7 @@ func (s *resync) whole() error {
 		return link.ErrAbsent
 	}
 	v.mu.Lock()
-	hasOrigin := v.g.Record().Origin != 0
+	hasOrigin := beganAsOrigin(v.g.Record())
 	v.mu.Unlock()
 	rep, err := s.call(wire.Promise, nil, nil)
 	if err != nil {
@@ -123,7 +127,7 @@ func (s *resync) whole() error {
 	m := c.Meta()
 	from := common(m.EpochLog, m.Durable, pos.EpochLog, pos.Durable)
 	from = since(from, pos.Inconsistent, pos.SyncFrom)
-	if born := (vol.OpID{Seq: 1}); from == (vol.OpID{}) && pos.Durable == born && hasOrigin {
+	if from == (vol.OpID{}) && pos.Durable == born && hasOrigin {
 		from = born // both copies began as the same snapshot
 	}
 	theirs, err := s.start(c, from, syncFull)

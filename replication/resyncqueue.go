@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+
+	"github.com/twinsan/twinsan/vol"
 )
 
 // resyncsAtOnce bounds the long resyncs that one node runs at the same time: more of them would only make
@@ -33,6 +35,7 @@ type resyncQueue struct {
 
 	mu       sync.Mutex
 	waiting  []*turn
+	turns    map[replicaOf]*turn // those that wait or run
 	forecast forecast
 }
 
@@ -43,10 +46,26 @@ type turn struct {
 	start  chan struct{} // closed when it may run; nil: it is not in the queue
 	runs   bool          // between enter and leave
 
+	// The first copy of a clone waits for the resync that brings its origin (C8).
+	of, origin        replicaOf
+	from, originPoint vol.Seq // where the replica stands, and the operation that took the origin
+
 	// For the forecast.
 	estimate func() (bytes int64, err error) // may do I/O
 	bytes    atomic.Int64                    // its newest result, 1 at least; 0: none yet
 	doneThen int64                           // by all resyncs of the node, when it was added
+}
+
+// replicaOf names the copy of a volume on a node.
+type replicaOf struct {
+	volume vol.ID
+	node   NodeID
+}
+
+// awaitsOrigin returns true if another resync brings the origin of t's volume, and is no less urgent. Called with mu.
+func (q *resyncQueue) awaitsOrigin(t *turn) bool {
+	o := q.turns[t.origin]
+	return o != nil && o.from < t.originPoint && o.copies <= t.copies
 }
 
 // mayJoin returns true if t may begin while so many resyncs run.
@@ -66,7 +85,10 @@ func (t *turn) lone() bool { return t.runs && t.copies <= 1 }
 // leave ends the turn, if it has not ended yet.
 func (t *turn) leave(q *resyncQueue) {
 	if t.runs {
-		q.change(t, func() { t.runs, t.start = false, nil })
+		q.change(t, func() {
+			t.runs, t.start = false, nil
+			delete(q.turns, t.of)
+		})
 		q.leave()
 	}
 }
@@ -89,7 +111,10 @@ func (q *resyncQueue) change(t *turn, f func()) {
 func (q *resyncQueue) add(t *turn) {
 	t.start, t.doneThen = make(chan struct{}), q.forecast.running.done.Load()
 	q.mu.Lock()
-	q.waiting = append(q.waiting, t)
+	if q.turns == nil {
+		q.turns = map[replicaOf]*turn{}
+	}
+	q.waiting, q.turns[t.of] = append(q.waiting, t), t
 	q.mu.Unlock()
 }
 
@@ -106,6 +131,7 @@ func (q *resyncQueue) enter(ctx context.Context, t *turn) error {
 	case <-ctx.Done():
 	}
 	q.mu.Lock()
+	delete(q.turns, t.of)
 	at := slices.Index(q.waiting, t)
 	if at >= 0 {
 		q.waiting = slices.Delete(q.waiting, at, at+1)
@@ -130,7 +156,7 @@ func (q *resyncQueue) dispatch() {
 	for {
 		best, running := -1, q.active.Load()
 		for i, t := range q.waiting {
-			if t.mayJoin(running) && (best < 0 || t.before(q.waiting[best])) {
+			if t.mayJoin(running) && (best < 0 || t.before(q.waiting[best])) && !q.awaitsOrigin(t) {
 				best = i
 			}
 		}

@@ -716,13 +716,17 @@ func TestCloneOfSnapshot(t *testing.T) {
 // cloneAs makes a volume of a snapshot, and waits until nodes 1 and 2 have it in sync.
 func (b *bench) cloneAs(id vol.ID, size uint64, origin vol.ID) {
 	b.t.Helper()
+	b.recordClone(id, size, origin)
+	b.inSyncAs(id, 1, 2)
+}
+
+func (b *bench) recordClone(id vol.ID, size uint64, origin vol.ID) {
 	b.court.mu.Lock()
+	defer b.court.mu.Unlock()
 	b.court.records[id] = Record{Volume: id, SizeBytes: size, Epoch: 1, Owner: 1, InSync: []NodeID{1},
 		Replicas: []Replica{{Node: 1, ID: ReplicaID{1, byte(id)}}, {Node: 2, ID: ReplicaID{2, byte(id)}}},
 		Dedup:    true, Compress: true, Origin: origin}
 	b.court.tell()
-	b.court.mu.Unlock()
-	b.inSyncAs(id, 1, 2)
 }
 
 // TestReconcile: a snapshot that the record does not list is deleted, but only if the record is not older than the

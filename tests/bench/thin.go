@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 	"time"
 
@@ -12,10 +13,35 @@ import (
 
 const thinRows = "thin"
 
-// thinTable measures a large volume with little data after a rollback, which changes every chunk.
+// step is some commands of an administrator.
+type step struct {
+	row      string // empty: not measured
+	commands []string
+}
+
+// thinTable measures volumes that are much larger than their own data: clones, and a volume after a rollback.
 func (b *bench) thinTable(ctx context.Context) (string, error) {
-	const name, size = "thin", "16T"
-	v, err := b.cluster.CreateVolume(ctx, name, size)
+	const clones, healthy = 300, "status --wait healthy --timeout 30m"
+	other := b.volume.Other()
+	cloning := step{commands: []string{"snapshot create image --volume " + volumeName}}
+	for i := range clones {
+		cloning.commands = append(cloning.commands, fmt.Sprintf("volume clone %s@image clone-%d", volumeName, i))
+	}
+	cloning.commands = append(cloning.commands, healthy, "demo stop "+other)
+	if _, err := b.timeSteps(ctx, b.volume.Owner, cloning); err != nil {
+		return "", err
+	}
+	config := filepath.Join(b.cluster.Node(other).Dir, "twinsan.toml")
+	if _, err := b.cluster.CLI(ctx, "store", "rebuild", "--yes", "--config", config); err != nil {
+		return "", err
+	}
+	first, err := b.timeSteps(ctx, b.volume.Owner,
+		step{fmt.Sprintf("a new pool gets an image and %d clones", clones), []string{"demo start " + other, healthy}})
+	if err != nil {
+		return "", err
+	}
+
+	v, err := b.cluster.CreateVolume(ctx, "thin", "16T")
 	if err != nil {
 		return "", err
 	}
@@ -23,23 +49,23 @@ func (b *bench) thinTable(ctx context.Context) (string, error) {
 		fmt.Sprint(b.sizeMiB<<20), b.cluster.URL(v.Owner, v.LUN)); err != nil {
 		return "", err
 	}
-	const healthy = "status --wait healthy --timeout 30m"
-	var t strings.Builder
-	fmt.Fprintf(&t, "\nA volume of %s with %d MiB of data and two snapshots, after a rollback\n\n"+
-		"| | time | most RAM of the owner so far |\n|---|--:|--:|\n", size, b.sizeMiB)
-	for _, step := range []struct {
-		row      string // empty: not measured
-		commands []string
-	}{
-		{"", []string{"snapshot create before --volume thin", "demo kill " + v.Other(),
+	other = v.Other()
+	second, err := b.timeSteps(ctx, v.Owner,
+		step{"", []string{"snapshot create before --volume thin", "demo kill " + other,
 			"volume rollback thin --snapshot before --yes", "snapshot create after --volume thin"}},
-		{"a node that missed the rollback comes in sync", []string{"demo start " + v.Other(), healthy}},
-		{"", []string{"volume replica remove thin " + v.Other() + " --force --yes"}},
-		{"a new copy comes in sync", []string{"volume replica add thin " + v.Other(), healthy}},
-		{"`volume check`", []string{"volume check thin"}},
-	} {
+		step{"a node has missed the rollback of 16 TiB", []string{"demo start " + other, healthy}},
+		step{"", []string{"volume replica remove thin " + other + " --force --yes"}},
+		step{"that volume gets a new copy", []string{"volume replica add thin " + other, healthy}},
+		step{"`volume check` of it", []string{"volume check thin"}})
+	return fmt.Sprintf("\nThin volumes with %d MiB of data\n\n", b.sizeMiB) +
+		"| | time | most RAM of the owner so far |\n|---|--:|--:|\n" + first + second, err
+}
+
+// timeSteps returns a row for each step that is measured.
+func (b *bench) timeSteps(ctx context.Context, owner string, steps ...step) (rows string, err error) {
+	for _, s := range steps {
 		start := time.Now()
-		for _, command := range step.commands {
+		for _, command := range s.commands {
 			run := b.cluster.CLI
 			if rest, found := strings.CutPrefix(command, "demo "); found {
 				run, command = b.cluster.Demo, rest
@@ -49,15 +75,15 @@ func (b *bench) thinTable(ctx context.Context) (string, error) {
 			}
 		}
 		took := time.Since(start)
-		kib, err := peakRAM(b.cluster.Node(v.Owner).PID)
+		kib, err := peakRAM(b.cluster.Node(owner).PID)
 		if err != nil {
 			return "", err
 		}
-		if step.row != "" {
-			fmt.Fprintf(&t, "| %s | %.1f s | %d MiB |\n", step.row, took.Seconds(), kib>>10)
+		if s.row != "" {
+			rows += fmt.Sprintf("| %s | %.1f s | %d MiB |\n", s.row, took.Seconds(), kib>>10)
 		}
 	}
-	return t.String(), nil
+	return rows, nil
 }
 
 // peakRAM returns the most RAM that a process has had.

@@ -152,7 +152,7 @@ func (w *world) recorded() bool {
 // rollTo gives the volume on a disk the content of its snapshot (C7).
 func (d *disk) rollTo(v *diskVolume, op *lsfs.Op) error {
 	x := d.snaps[op.Snapshot]
-	if x == nil || x.forged || x.of != op.Volume {
+	if x == nil || x.forged || x.of != op.Volume && op.ID.Epoch > 0 { // in no epoch: the copy takes its origin (C8)
 		return lsfs.ErrNoVolume
 	}
 	for no := range vol.BlockNo(volumeBlocks) {
