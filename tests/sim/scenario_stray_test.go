@@ -413,7 +413,7 @@ func (w *world) strayOfDead() {
 func (w *world) strayOfDeadUnseen() {
 	c, reg := w.clients[0], w.clients[0].regs[1][0]
 	c.pinned(1, reg, time.Minute)
-	for range 6 {
+	for round := 0; round < 20 && w.failure() == ""; round++ {
 		w.killReplica()
 		w.setSlow(2, 5*time.Second)
 		w.revive(2)
