@@ -239,12 +239,13 @@ func (w *world) stoppedReplica() {
 	c := w.clients[0]
 	c.pinned(1, c.regs[1][0], time.Minute)
 	p, _ := w.processAt(2)
+	epoch := w.court.record(1).Epoch
 	p.poison.Store(true)
 	time.Sleep(2 * time.Second)
 	if p.poison.Load() {
 		w.fail("%s: a flush that fails", wrongScenario)
 	}
-	if len(w.court.record(1).InSync) == 2 {
+	if w.court.record(1).Epoch == epoch { // its next process may be in sync again
 		w.fail("W6: a replica whose store has stopped is still in sync")
 	}
 	w.mend(func() {})
