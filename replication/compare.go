@@ -76,7 +76,7 @@ type comparedVolume interface {
 
 func (c *comparison) run(ctx context.Context, progress func(done, total int)) error {
 	res := c.res
-	// Chunks that no copy has ever written are holes in all of them, too.
+	// Chunks that no copy has ever written are holes in all of them.
 	chunks, err := c.own.ChangedChunks(ctx, 0)
 	if err != nil {
 		return err

@@ -107,7 +107,8 @@ func (f *forgery) nearerOf(older, younger SnapshotCopy) (base SnapshotCopy, d di
 	}
 	if younger != nil {
 		other, err := f.changed(younger, f.x.Point().Seq)
-		switch other.chunks = other.chunks.Without(f.holesOfBoth(younger, other.chunks)); {
+		other.chunks = other.chunks.Without(f.holesOfBoth(younger, other.chunks))
+		switch {
 		case errors.Is(err, lsfs.ErrNoVolume): // it was deleted meanwhile
 		case err != nil:
 			return nil, d, err

@@ -47,7 +47,8 @@ func (s *resync) clear(holes vol.Chunks, version vol.Seq) (left vol.Chunks) {
 		}
 		cleared, _ := parseChunks(rep.Data, 0)
 		for chunk := range cleared.Within(some).All() {
-			if equal.Add(chunk, chunk+1); s.rest != nil {
+			equal.Add(chunk, chunk+1)
+			if s.rest != nil {
 				s.rest.done(chunk)
 			}
 		}
