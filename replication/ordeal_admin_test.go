@@ -140,7 +140,7 @@ func (a *administrator) destroy(id vol.ID) {
 func (a *administrator) grow(all claim) {
 	if size := all.n + 2<<20; size <= 20<<20 && !(a.reserves && all.vol == reservedVolume) {
 		a.logf("volume %d grows to %#x", all.vol, size)
-		a.resizeAs(all.vol, uint64(size))
+		a.resizeAs(all.vol, a.lead+uint64(size))
 		a.model.put(all.area, a.model.at(all.area).part(0, size))
 	}
 }
@@ -212,7 +212,7 @@ func (a *administrator) deleteAll() {
 	for x, m := range a.model.images() {
 		c := a.whole(x)
 		if err := a.persist(c, func() error {
-			if err := a.send(c, &Request{Op: OpUnmap, Off: c.base(), Len: uint64(c.n)}); err != ErrNoSpace {
+			if err := a.send(c, &Request{Op: OpUnmap, Off: a.base(c.area), Len: uint64(c.n)}); err != ErrNoSpace {
 				return err
 			}
 			return ErrBusy // until the snapshots are gone

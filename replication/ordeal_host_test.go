@@ -168,14 +168,14 @@ func (h *host) clone() {
 		to.off -= to.off % to.n
 	}
 	to.off = min(to.off, all.n-to.n)
-	r := Request{Op: OpClone, Source: from.vol, SourceOff: from.base() + uint64(from.off)}
+	r := Request{Op: OpClone, Source: from.vol, SourceOff: h.base(from.area) + uint64(from.off)}
 	h.with(func() { h.change(to, r, h.model.at(from.area).part(from.off, from.n)) }, from, to)
 }
 
 // change sends a request that gives a claimed range the content next. If it has no clear outcome, the host repeats it
 // or looks at the range.
 func (h *host) change(c claim, r Request, next *content) {
-	r.Off, r.Len = c.base()+uint64(c.off), uint64(c.n)
+	r.Off, r.Len = h.base(c.area)+uint64(c.off), uint64(c.n)
 	err := h.send(c, &r)
 	if err == ErrNoClone {
 		return
@@ -205,7 +205,7 @@ func (h *host) send(c claim, r *Request) error {
 	}
 	p := running[h.r.IntN(len(running))]
 	v := p.Volume(c.vol)
-	if v == nil || v.SizeBytes() < uint64(len(h.model.at(area{vol: c.vol}).data)) {
+	if v == nil || v.SizeBytes() < h.lead+uint64(len(h.model.at(area{vol: c.vol}).data)) {
 		return ErrBusy
 	}
 	sent := *r // a process that has died may still use it
@@ -250,7 +250,7 @@ func (h *host) persist(what any, f func() error) error {
 func (h *host) read(c claim, yield func(off, n int, got []byte)) {
 	for off := c.off; off < c.off+c.n; off += chunkBytes {
 		part := claim{c.area, off, min(chunkBytes, c.off+c.n-off)}
-		r := Request{Op: OpRead, Off: c.base() + uint64(off), Len: uint64(part.n), Data: make([]byte, part.n)}
+		r := Request{Op: OpRead, Off: h.base(c.area) + uint64(off), Len: uint64(part.n), Data: make([]byte, part.n)}
 		switch err := h.persist(part, func() error { return h.send(part, &r) }); {
 		case err == nil:
 			yield(off, part.n, r.Data)
@@ -267,7 +267,8 @@ func (h *host) compare(c claim) { h.with(func() { h.look(c, nil) }, c) }
 // compareExtents asks which parts of a range are mapped. A host that copies a volume leaves the others out.
 func (h *host) compareExtents(c claim) {
 	h.with(func() {
-		r := Request{Op: OpExtents, Off: uint64(c.off), Len: uint64(c.n), Extents: make([]Extent, 0, 1+h.r.IntN(8))}
+		r := Request{Op: OpExtents, Off: h.lead + uint64(c.off), Len: uint64(c.n),
+			Extents: make([]Extent, 0, 1+h.r.IntN(8))}
 		if err := h.persist(c, func() error { return h.send(c, &r) }); err != nil && !(err == ErrMedium && h.rot) {
 			h.failf("extents of %v: %v", c, err)
 		}

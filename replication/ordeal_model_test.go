@@ -4,6 +4,7 @@ package replication
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"iter"
 	"maps"
@@ -29,11 +30,12 @@ type area struct {
 	annex bool
 }
 
-func (a area) base() uint64 {
+// rank puts an annex behind its volume.
+func (a area) rank() vol.ID {
 	if a.annex {
-		return AnnexOff
+		return 2*a.vol + 1
 	}
-	return 0
+	return 2 * a.vol
 }
 
 // content is that of an area.
@@ -88,7 +90,7 @@ func (m *model) images() iter.Seq2[area, *content] {
 	all := maps.Clone(m.content)
 	return func(yield func(area, *content) bool) {
 		for _, a := range slices.SortedFunc(maps.Keys(all), func(a, b area) int {
-			return int(a.vol-b.vol)<<1 + int(a.base()/AnnexOff-b.base()/AnnexOff)
+			return cmp.Compare(a.rank(), b.rank())
 		}) {
 			if !yield(a, all[a]) {
 				return

@@ -83,7 +83,7 @@ func (b *observer) backUp(p *process) {
 // fetchChanges turns the content of the snapshot from into that of to.
 func (b *observer) fetchChanges(p *process, from, to vol.ID, c *content) error {
 	for at := 0; at < len(c.data); {
-		runs, _, err := p.store.ChangedRanges(b.ctx, from, to, vol.BlockNo(at/blockSize), make([]lsfs.Extent, 0, 16))
+		runs, _, err := p.store.ChangedRanges(b.ctx, from, to, b.blockAt(at), make([]lsfs.Extent, 0, 16))
 		if err != nil || len(runs) == 0 {
 			return fmt.Errorf("changes from %#x on: %w", at, err)
 		}
@@ -92,7 +92,7 @@ func (b *observer) fetchChanges(p *process, from, to vol.ID, c *content) error {
 			for ; !run.Same && at < end; at += chunkBytes {
 				part := newContent(0, min(chunkBytes, end-at))
 				if run.Mapped {
-					if err := p.ReadSnapshot(b.ctx, to, vol.BlockNo(at/blockSize), part.data); err != nil {
+					if err := p.ReadSnapshot(b.ctx, to, b.blockAt(at), part.data); err != nil {
 						return err
 					}
 				}
@@ -102,6 +102,11 @@ func (b *observer) fetchChanges(p *process, from, to vol.ID, c *content) error {
 		}
 	}
 	return nil
+}
+
+// blockAt returns the block of a snapshot that has an offset of the model.
+func (b *observer) blockAt(off int) vol.BlockNo {
+	return vol.BlockNo((b.lead + uint64(off)) / blockSize)
 }
 
 // explain counts what the pool of a node holds. No part may be negative.

@@ -57,6 +57,7 @@ type ordealPlan struct {
 	caches   bool // nodes have a flash cache
 	upgrades bool // the cluster begins with the features of the first release
 	hosts    int
+	lead     uint64        // bytes of holes in each volume before the part that hosts use
 	trip     time.Duration // of the links
 	rate     int64         // of the links, in bytes a second
 	access   time.Duration // the longest that a disk takes
@@ -117,6 +118,9 @@ func newOrdeal(t *testing.T, seed uint64) *ordeal {
 	o.ctx, o.cancel = context.WithCancel(t.Context())
 	r := o.random(0)
 	o.ordealPlan = drawOrdeal(r)
+	if !o.reserves && seed%3 == 0 {
+		o.lead = 1<<30 - 2<<20 // the used part spans two pages above the leaves of the map
+	}
 	t.Logf("%+v", o.ordealPlan)
 	o.raised.Store(!o.upgrades)
 	o.inVirtualTime()
@@ -140,7 +144,7 @@ func newOrdeal(t *testing.T, seed uint64) *ordeal {
 
 // createVolume records a volume with a copy on each node.
 func (o *ordeal) createVolume(id vol.ID, size int, owner NodeID, origin vol.ID) {
-	r := Record{Volume: id, SizeBytes: uint64(size), Epoch: 1, Owner: owner, InSync: []NodeID{owner}, Dedup: true,
+	r := Record{Volume: id, SizeBytes: o.lead + uint64(size), Epoch: 1, Owner: owner, InSync: []NodeID{owner}, Dedup: true,
 		Compress: true, MirroredRAM: o.ram, Origin: origin}
 	for _, n := range o.members {
 		r.Replicas = append(r.Replicas, Replica{Node: n, ID: ReplicaID{byte(n)}})
@@ -149,6 +153,14 @@ func (o *ordeal) createVolume(id vol.ID, size int, owner NodeID, origin vol.ID) 
 	defer o.court.mu.Unlock()
 	o.court.records[id] = r
 	o.court.tell()
+}
+
+// base returns where an area of the model begins in its volume.
+func (o *ordeal) base(a area) uint64 {
+	if a.annex {
+		return AnnexOff
+	}
+	return o.lead
 }
 
 // mayLackRoom returns true if a change of an area may be refused for that reason.
@@ -361,7 +373,7 @@ func (o *ordeal) compareCopy(p *process, a area) {
 	}
 	want, got := o.model.at(a), make([]byte, chunkBytes)
 	for at := 0; at < len(want.data); at += chunkBytes {
-		err := read(o.ctx, a.base()+uint64(at), got)
+		err := read(o.ctx, o.base(a)+uint64(at), got)
 		if bad := want.differs(at, got); err == nil && bad >= 0 {
 			o.failf("node %d: %v differs at %#x", p.self, a, bad)
 		} else if err != nil && o.machines[p.self].sound(p) && !(damaged(err) && o.alone) {
