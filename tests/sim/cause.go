@@ -31,9 +31,9 @@ func (w *world) touch(until time.Time, nodes ...replication.NodeID) {
 	}
 }
 
-// ails reports whether a node or its links have a fault, or had one a moment ago. Called with the
+// ails reports whether a node or its links have a fault, or had one since a moment before then. Called with the
 // court's mutex.
-func (w *world) ails(id replication.NodeID) bool {
+func (w *world) ails(id replication.NodeID, then time.Time) bool {
 	if p, _ := w.processAt(id); p == nil || p.isPaused() || w.replaced.Load() == uint32(id) {
 		return true
 	}
@@ -51,7 +51,25 @@ func (w *world) ails(id replication.NodeID) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return away || cut(&w.court.ctl) || w.court.lossy > 0 || w.slow[id] > 0 || w.drags[id] > 0 ||
-		time.Since(w.touched[id]) < lingers
+		then.Sub(w.touched[id]) < lingers
+}
+
+// proposal is a change, and when it was proposed first. A node repeats it until it knows the outcome (M7), perhaps long
+// after its cause has healed.
+type proposal struct {
+	replication.Change
+	first time.Time
+}
+
+// firstProposed returns when a change was proposed first; that is now for a new one. Called with the court's mutex.
+func (c *court) firstProposed(ch *replication.Change) time.Time {
+	for _, p := range c.proposed {
+		if p.Volume == ch.Volume && p.Expect == ch.Expect && p.By == ch.By && slices.Equal(p.InSync, ch.InSync) {
+			return p.first
+		}
+	}
+	c.proposed = append(c.proposed, proposal{*ch, time.Now()})
+	return time.Now()
 }
 
 // struckFor checks a change that takes nodes out of the in-sync set. Called with the court's mutex.
@@ -62,7 +80,7 @@ func (w *world) struckFor(old *replication.Record, ch *replication.Change) {
 		return
 	}
 	for _, id := range old.InSync {
-		if !slices.Contains(ch.InSync, id) && !w.ails(id) {
+		if !slices.Contains(ch.InSync, id) && !w.ails(id, w.court.firstProposed(ch)) {
 			w.fail("M1, M2: node %d strikes node %d from the in-sync set of volume %d (%s), and nothing is the "+
 				"matter with that or its links", ch.By, id, ch.Volume, ch.Reason)
 		}

@@ -31,6 +31,7 @@ type court struct {
 	lossy     float64                     // chance that an answer is lost
 	reigns    map[vol.ID]vol.Epoch        // the epoch in which the owner of now began to own
 	snaps     map[vol.ID]*snapshotRecord
+	proposed  []proposal
 	ids       int                           // of snapshots that were handed out
 	copies    int                           // that were added
 	catch     func(replication.Change) bool // from a scenario: the change stays undecided and unanswered
@@ -237,6 +238,7 @@ func (s seat) Propose(ctx context.Context, ch replication.Change) (replication.R
 		return replication.Record{}, errors.Join(replication.ErrOutcomeUnknown, err)
 	}
 	s.c.mu.Lock()
+	s.c.firstProposed(&ch)
 	lossy, catch := s.c.lossy, s.c.catch
 	s.c.mu.Unlock()
 	if catch != nil && catch(ch) {
