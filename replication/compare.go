@@ -132,8 +132,8 @@ func checkRuns(chunks vol.Chunks) iter.Seq2[uint32, uint32] {
 	}
 }
 
-// withoutHoles returns the chunks of the volume or of a snapshot that are to be compared. It leaves out those that are
-// holes in all copies: in a clone, and after a rollback, every chunk has a version.
+// withoutHoles removes the chunks that are holes in all copies of the volume or snapshot. Versions do not tell: in a
+// clone, and after a rollback, every chunk has one.
 func (c *comparison) withoutHoles(ctx context.Context, id vol.ID, own sparse, chunks vol.Chunks) vol.Chunks {
 	holes := holesOf(ctx, own, chunks)
 	for _, r := range c.res.Replicas {

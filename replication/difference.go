@@ -13,7 +13,7 @@ import (
 
 // difference is where a replica's copy may differ from the owner's, or a snapshot from the base that it is forged of
 // (Y7). Versions name chunks. Random writes change a few blocks in each, so the owner narrows them down where it can.
-// Each chunk keeps one block at least: its version has to move, even if it has been changed back (Y11).
+// A chunk that was changed back keeps one block, because its version has to move (Y11). Only a younger base needs none.
 type difference struct {
 	chunks vol.Chunks    // to compare as a whole
 	listed []chunkBlocks // of the other chunks
@@ -75,7 +75,7 @@ const mostListed = wire.ChunkBlocks / 2
 // A chunk without a difference keeps a block only if the base is older: the version of a younger one is high enough.
 func (d *difference) narrowByMaps(ctx context.Context, pool SnapshotPool, base vol.ID, x SnapshotCopy, older bool) {
 	maps := mapChanges{pool: pool, base: base, x: x, buf: make([]lsfs.Extent, 0, 1024)}
-	// No append moves the list: nothing else runs in the process while the collector waits for so long a copy.
+	// Allocated at once: growing a long list copies it, and the garbage collector can stop the process meanwhile.
 	narrow := difference{listed: make([]chunkBlocks, 0, d.chunks.Count())}
 	for c := range d.chunks.All() {
 		set, err := maps.in(ctx, c)

@@ -106,9 +106,7 @@ func (f *forgery) nearerOf(older, younger SnapshotCopy) (base SnapshotCopy, d di
 		}
 	}
 	if younger != nil {
-		other, err := f.changed(younger, f.x.Point().Seq)
-		other.chunks = other.chunks.Without(f.holesOfBoth(younger, other.chunks))
-		switch {
+		switch other, err := f.fromYounger(younger); {
 		case errors.Is(err, lsfs.ErrNoVolume): // it was deleted meanwhile
 		case err != nil:
 			return nil, d, err
@@ -117,6 +115,13 @@ func (f *forgery) nearerOf(older, younger SnapshotCopy) (base SnapshotCopy, d di
 		}
 	}
 	return older, d, nil
+}
+
+// fromYounger returns the difference from a younger base as it is now.
+func (f *forgery) fromYounger(base youngerBase) (difference, error) {
+	d, err := f.changed(base, f.x.Point().Seq)
+	d.chunks = d.chunks.Without(f.holesOfBoth(base, d.chunks))
+	return d, err
 }
 
 // fromVolume returns the difference from the volume as it is now.
@@ -160,6 +165,13 @@ func (f *forgery) volumeIsNearer(d *difference) bool {
 // versioned is a copy or a snapshot, which knows the last operation on each chunk.
 type versioned interface {
 	ChangedChunks(ctx context.Context, since vol.Seq) (vol.Chunks, error)
+}
+
+// youngerBase is a copy, or a snapshot that was taken after the one to forge.
+type youngerBase interface {
+	versioned
+	sparse
+	fingerprinted
 }
 
 // changed returns the chunks in which the snapshot may differ from a base. later is the younger of the two, and since

@@ -35,7 +35,7 @@ type resyncQueue struct {
 
 	mu       sync.Mutex
 	waiting  []*turn
-	turns    map[replicaOf]*turn // those that wait or run
+	turns    map[replicaOf]*turn // waiting and running ones
 	forecast forecast
 }
 

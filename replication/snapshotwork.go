@@ -40,7 +40,7 @@ func (s *resync) missedWork(c Copy, from vol.Seq) snapshotWork {
 	work, group := snapshotWork{}, (len(missed)+sampledSnapshots-1)/sampledSnapshots
 	for first := 0; first < len(missed); first += group {
 		end := min(first+group, len(missed))
-		i, younger := (first+end-1)/2, sampled(c)
+		i, younger := (first+end-1)/2, youngerBase(c)
 		if i+1 < len(missed) {
 			younger = missed[i+1]
 		}
@@ -52,23 +52,15 @@ func (s *resync) missedWork(c Copy, from vol.Seq) snapshotWork {
 	return work
 }
 
-// sampled is a copy or a snapshot that an estimate takes for the base.
-type sampled interface {
-	versioned
-	sparse
-	fingerprinted
-}
-
 // estimate returns about how many bytes differ from a younger base; 0 if its versions cannot be read.
-func (f *forgery) estimate(younger sampled) int64 {
-	d, _ := f.changed(younger, f.x.Point().Seq)
-	chunks := d.chunks.Without(f.holesOfBoth(younger, d.chunks))
-	count := chunks.Count()
+func (f *forgery) estimate(younger youngerBase) int64 {
+	d, _ := f.fromYounger(younger)
+	count := d.chunks.Count()
 	if count == 0 || !f.byBlocks() {
 		return int64(count) * chunkBytes
 	}
 	blocks := 0
-	for part := range chunks.Parts(uint32(max(sampleEach, (count+sampledChunks-1)/sampledChunks))) {
+	for part := range d.chunks.Parts(uint32(max(sampleEach, (count+sampledChunks-1)/sampledChunks))) {
 		middle := part[len(part)/2]
 		blocks += part.Count() * f.differing(younger, (middle.First+middle.End)/2)
 	}

@@ -28,8 +28,8 @@ func holesOf(ctx context.Context, c sparse, chunks vol.Chunks) vol.Chunks {
 	return holes
 }
 
-// holesAt is holesOf for a volume or snapshot on another node, also one that is being forged. l may be nil. An older
-// program knows of no holes.
+// holesAt asks another node for the holes of a volume, a snapshot or an unsealed snapshot. It returns none if l is nil,
+// or if that node runs an older program.
 func holesAt(ctx context.Context, l *link.Link, id vol.ID, chunks vol.Chunks) vol.Chunks {
 	if l == nil {
 		return nil

@@ -85,8 +85,7 @@ const (
 	// do not know the method answer StatusAbsent.
 	Spots Method = 28
 	// Filled asks which chunks may have data. Meta: the id of a volume or snapshot, u64. Data: chunks, as in the reply
-	// to Changed. Reply: those that are not known to be holes, in the same form. The header names no volume, as for
-	// Spots.
+	// to Changed. Reply: the same list without the known holes. The header names no volume, as for Spots.
 	Filled Method = 29
 )
 
