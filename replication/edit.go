@@ -4,6 +4,7 @@ import (
 	"bytes"
 
 	"github.com/twinsan/twinsan/dedup"
+	"github.com/twinsan/twinsan/replication/wire"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -21,6 +22,8 @@ type edited interface {
 	write(h *hold, start vol.BlockNo, data []byte, whole bool) error
 	// clear unmaps whole blocks inside a held range, by one operation. It returns how many: up to count.
 	clear(h *hold, start vol.BlockNo, count uint32) (uint32, error)
+	// holes returns the chunks that are certainly holes, of those that a held range touches.
+	holes(h *hold) vol.Chunks
 }
 
 // overlay writes data at a byte offset inside the range.
@@ -49,15 +52,29 @@ func (e edit) unmap(off, n uint64) error {
 			return err
 		}
 	}
-	for first < last {
-		part, err := e.of.clear(e.h, vol.BlockNo(first), uint32(min(last-first, unmapPart)))
-		if err != nil {
-			return err
-		}
-		first += uint64(part)
+	if err := e.unmapBlocks(vol.BlockNo(first), vol.BlockNo(last)); err != nil {
+		return err
 	}
 	if tail := end - last*blockSize; tail > 0 {
 		return e.overlay(last*blockSize, make([]byte, tail))
+	}
+	return nil
+}
+
+// unmapBlocks drops the blocks [start, end). It skips holes, except in its first operation. That commit proves that
+// the holes were current, and makes them durable if relaxed writes have made them (W8).
+func (e edit) unmapBlocks(start, end vol.BlockNo) error {
+	var holes vol.Chunks
+	if end-start > unmapPart {
+		holes = e.of.holes(e.h)
+	}
+	for start < end {
+		part, err := e.of.clear(e.h, start, uint32(min(end-start, unmapPart)))
+		if err != nil {
+			return err
+		}
+		start += vol.BlockNo(part)
+		start = max(start, vol.BlockNo(holes.NextAbsent(uint32(start/wire.ChunkBlocks)))*wire.ChunkBlocks)
 	}
 	return nil
 }

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+
+	"github.com/twinsan/twinsan/vol"
 )
 
 // TestChangesOfEachLength: a request is a rewrite or an edit, by its kind, its length and the node that it came by.
@@ -66,6 +68,40 @@ func TestChangesOfEachLength(t *testing.T) {
 			sector := next()[:sectorSize]
 			copy(medium, bytes.Repeat(sector, len(medium)/sectorSize))
 			do(Request{Op: OpWriteSame, Data: sector}, nil, -1)
+		}
+	}
+	b.equal()
+}
+
+// TestUnmapSkipsHoles (W8): the operations of an unmap follow the data in its range. Nothing outside of it changes.
+func TestUnmapSkipsHoles(t *testing.T) {
+	t.Parallel()
+	const from, to = chunkBytes + sectorSize, 4000*chunkBytes - sectorSize
+	b := newBench(t)
+	a, _ := b.pair(4096 * chunkBytes)
+	unmap := func(off, end uint64, want vol.Seq) {
+		t.Helper()
+		before := a.Volume(1).Status().Sequence
+		a.unmap(t, off, end-off)
+		if got := a.Volume(1).Status().Sequence - before; got != want {
+			t.Errorf("[%d, %d) took %d operations, want %d", off, end, got, want)
+		}
+	}
+	unmap(0, 4096*chunkBytes, 1)
+
+	// Both edges, the end of the first operation, the first and the last block of a leaf, and more than one part.
+	places := []uint64{from - blockSize, 65 * chunkBytes, 1000 * chunkBytes, 2002*chunkBytes - 2*blockSize,
+		3000 * chunkBytes, 3064 * chunkBytes, to - blockSize}
+	data := pattern(1, 2*blockSize)
+	for _, off := range places {
+		a.write(t, off, data)
+	}
+	unmap(from, to, 9)
+	for _, off := range places {
+		want := bytes.Clone(data)
+		clear(want[max(from, off)-off : min(to-off, 2*blockSize)])
+		if !bytes.Equal(a.read(t, off, len(data)), want) {
+			t.Errorf("other content at %d", off)
 		}
 	}
 	b.equal()

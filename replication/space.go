@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync/atomic"
 
+	"github.com/twinsan/twinsan/replication/wire"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -21,6 +22,16 @@ type space struct {
 // roomMargin is kept free in every other pool, beyond the data in flight, because the last report of
 // its room may be out of date.
 const roomMargin = 8 << 20
+
+// holes returns the chunks that are certainly holes in this node's copy, of those that the blocks [start, end) touch.
+func (s *space) holes(start, end vol.BlockNo) vol.Chunks {
+	c := s.copy.Load()
+	if c == nil {
+		return nil
+	}
+	first, last := uint32(start/wire.ChunkBlocks), uint32((end-1)/wire.ChunkBlocks)
+	return holesOf(s.ctx, c, vol.Chunks{{First: first, End: last + 1}})
+}
 
 // unmapPart returns how many of count blocks this node's pool should unmap at once.
 func (s *space) unmapPart(start vol.BlockNo, count uint32) uint32 {

@@ -42,9 +42,14 @@ func (s *Chunks) Add(first, end uint32) {
 }
 
 // Has says whether a chunk is in the set.
-func (s Chunks) Has(chunk uint32) bool {
-	i := sort.Search(len(s), func(i int) bool { return chunk < s[i].End })
-	return i < len(s) && s[i].First <= chunk
+func (s Chunks) Has(chunk uint32) bool { return s.NextAbsent(chunk) != chunk }
+
+// NextAbsent returns the first chunk from this one on that is not in the set.
+func (s Chunks) NextAbsent(chunk uint32) uint32 {
+	if i := sort.Search(len(s), func(i int) bool { return chunk < s[i].End }); i < len(s) && s[i].First <= chunk {
+		return s[i].End
+	}
+	return chunk
 }
 
 // Count returns the number of chunks.

@@ -34,6 +34,13 @@ func TestChunks(t *testing.T) {
 				if got.Has(c) != in(c) {
 					t.Fatalf("seed %d: %s of %v and %v is %v: Has(%d) is wrong", seed, name, a, b, got, c)
 				}
+				absent := c
+				for in(absent) {
+					absent++
+				}
+				if next := got.NextAbsent(c); next != absent {
+					t.Fatalf("seed %d: the first chunk from %d on that %v lacks is not %d", seed, c, got, next)
+				}
 				if in(c) {
 					if want = append(want, c); !in(c + 1) {
 						runs++
