@@ -12,8 +12,13 @@ import (
 // A chunk that is a hole at the owner is neither compared nor sent: the replica clears it (Y13). This file has both
 // sides.
 
-// clearChunks bounds the chunks of one call. The stream waits behind it, so it is less than a host may unmap at once.
-const clearChunks = 256
+const (
+	// clearChunks bounds the chunks of one call if the replica may have data there. The stream waits behind the call,
+	// so it is less than a host may unmap at once.
+	clearChunks = 256
+	// clearEmptyChunks is that bound for chunks that are holes at the replica too: they only get a version.
+	clearEmptyChunks = 4096
+)
 
 // ClearHoles lets resyncs have holes cleared. It is called once all nodes know that call, and its record in the log.
 func (n *Node) ClearHoles() { n.clearHoles.Store(true) }
@@ -37,10 +42,19 @@ func (s *resync) takeHoles(d *difference, c Copy) vol.Chunks {
 // clear has the replica make holes of chunks, with this version. It returns the chunks that have to be compared
 // instead. After an error these are all the rest, and comparing them meets the cause.
 func (s *resync) clear(holes vol.Chunks, version vol.Seq) (left vol.Chunks) {
+	var empty vol.Chunks
+	if holes.Count() > clearChunks {
+		empty = holesAt(s.ctx, s.link, s.v.id, holes)
+	}
+	return s.clearBy(clearChunks, holes.Without(empty), version).Union(s.clearBy(clearEmptyChunks, empty, version))
+}
+
+// clearBy is clear with so many chunks in a call.
+func (s *resync) clearBy(each uint32, holes vol.Chunks, version vol.Seq) (left vol.Chunks) {
 	head := binary.LittleEndian.AppendUint64(wire.Begin(nil), uint64(version))
 	var equal vol.Chunks
 	unasked := holes.Count()
-	for some := range holes.Parts(clearChunks) {
+	for some := range holes.Parts(each) {
 		rep, err := s.callBulk(wire.Clear, head, appendChunks(some, wire.MaxData))
 		if err != nil {
 			break
@@ -63,7 +77,7 @@ func (s *resync) clear(holes vol.Chunks, version vol.Seq) (left vol.Chunks) {
 // that the live stream has changed is left out (Y13). In M3 there is no stream.
 func (f *filling) clear(c Copy, meta, data []byte) (cleared []byte, err error) {
 	chunks, err := parseChunks(data, 0)
-	if err != nil || len(meta) != 8 || chunks.Count() > clearChunks {
+	if err != nil || len(meta) != 8 || chunks.Count() > clearEmptyChunks {
 		return nil, wire.ErrFrame
 	}
 	version, live, blocks := vol.Seq(binary.LittleEndian.Uint64(meta)), c.Meta().Inconsistent, c.Blocks()

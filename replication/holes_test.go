@@ -3,6 +3,7 @@ package replication
 import (
 	"bytes"
 	"context"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -45,6 +46,45 @@ func TestHolesAreNotCompared(t *testing.T) {
 	}
 	if changed, err := nodes[2].pool.Copy(1).ChangedChunks(t.Context(), left); err != nil || changed.Count() != chunks {
 		t.Errorf("%d chunks of the replica have changed (%v)", changed.Count(), err)
+	}
+	b.equal()
+}
+
+// TestLengthOfClears (Y13): holes that the replica has too take few operations. Its data goes in short ones, because
+// the stream waits for each.
+func TestLengthOfClears(t *testing.T) {
+	t.Parallel()
+	const filled, empty = 2 * clearChunks, 3 * clearEmptyChunks
+	b := newBench(t)
+	lengths := make(chan uint32, filled+empty)
+	b.wrapPool(2, func(p Pool) Pool {
+		return meddled{Pool: p, append: func(op *lsfs.Op) {
+			if op.Kind == lsfs.OpClear {
+				lengths <- op.Count / wire.ChunkBlocks
+			}
+		}}
+	})
+	nodes, start, leave := b.listing((filled + empty) * chunkBytes)
+	v := nodes[1].Volume(1)
+	if err := v.TakeSnapshot(t.Context(), 50); err != nil {
+		t.Fatal(err)
+	}
+	for i := uint64(0); i < filled; i += 2 {
+		nodes[1].write(t, i*chunkBytes, pattern(i, blockSize))
+	}
+	leave(2)
+	if err := v.RollBack(t.Context(), 50); err != nil {
+		t.Fatal(err)
+	}
+	start(2, false)
+	b.inSync(1, 2)
+	var got []uint32
+	for len(lengths) > 0 {
+		got = append(got, <-lengths)
+	}
+	want := []uint32{clearChunks, clearChunks, clearEmptyChunks, clearEmptyChunks, clearEmptyChunks}
+	if !slices.Equal(got, want) {
+		t.Errorf("the replica has cleared %v chunks, want %v", got, want)
 	}
 	b.equal()
 }
