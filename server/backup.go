@@ -65,9 +65,9 @@ func (s savedVolumes) Read(ctx context.Context, snapshot, since vol.ID, to backu
 	}
 	source := s.t.sourceOf(parts, snapshot)
 	return s.t.snapshots.changesHere(ctx, base, x, 0, func(ranges []ChangedRange, _ uint64) error {
-		return sendRanges(ctx, source, ranges, func(p ContentPart) error {
-			if p.Zeros > 0 {
-				return to.Zeros(p.Offset, p.Zeros)
+		return source.Read(ctx, ranges, func(p transfer.Piece) error {
+			if p.Hole {
+				return to.Zeros(p.Offset, p.Length)
 			}
 			return to.Data(p.Offset, p.Data)
 		})

@@ -116,11 +116,11 @@ func TestChangesByRecordedSize(t *testing.T) {
 	}{
 		{"since a long copy", sized(large, 16<<20), later, []ChangedRange{grown}},
 		{"since a long copy that ends in data", sized(large, 20<<20+4096), later,
-			[]ChangedRange{{20<<20 + 4096, 4096, false}}},
-		{"all of a long copy", nil, sized(large, 20<<20+4096), []ChangedRange{{20 << 20, 4096, false}}},
+			[]ChangedRange{{Offset: 20<<20 + 4096, Length: 4096}}},
+		{"all of a long copy", nil, sized(large, 20<<20+4096), []ChangedRange{{Offset: 20 << 20, Length: 4096}}},
 		{"since a short copy", sized(small, 32<<20), later, []ChangedRange{grown}},
 		{"all of a short copy", nil, sized(small, 32<<20), nil},
-		{"back to a short copy", later, sized(small, 32<<20), []ChangedRange{{16 << 20, 16 << 20, true}}},
+		{"back to a short copy", later, sized(small, 32<<20), []ChangedRange{{Offset: 16 << 20, Length: 16 << 20, Hole: true}}},
 	} {
 		var got []ChangedRange
 		var end uint64

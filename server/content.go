@@ -73,9 +73,12 @@ func (t *Transfers) ReadSnapshot(ctx context.Context, spec ChangesSpec, head fun
 				return err
 			}
 		}
-		if err := sendRanges(ctx, source, ranges, func(p ContentPart) error {
+		if err := source.Read(ctx, ranges, func(p transfer.Piece) error {
 			renew(ctx)
-			return send(p)
+			if p.Hole {
+				return send(ContentPart{Offset: p.Offset, Zeros: p.Length})
+			}
+			return send(ContentPart{Offset: p.Offset, Data: p.Data})
 		}); err != nil {
 			return fmt.Errorf("snapshot %s@%s: %w", v.Name, to.Name, err)
 		}
@@ -89,25 +92,6 @@ func (t *Transfers) sourceOf(parts *serving, snapshot vol.ID) *transfer.Source {
 		Fill: func(ctx context.Context, start vol.BlockNo, dst []byte) error {
 			return parts.replication.ReadSnapshot(ctx, snapshot, start, dst)
 		}}
-}
-
-// sendRanges sends the content of some ranges of a snapshot.
-func sendRanges(ctx context.Context, source *transfer.Source, ranges []ChangedRange,
-	send func(ContentPart) error) error {
-	for _, r := range ranges {
-		var err error
-		if r.Hole {
-			err = send(ContentPart{Offset: r.Offset, Zeros: r.Length})
-		} else {
-			err = source.Read(ctx, r.Offset, r.Length, func(offset uint64, data []byte) error {
-				return send(ContentPart{Offset: offset, Data: data})
-			})
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // renewal returns a function that lets a temporary snapshot stay while it is read. It does nothing most of the time.

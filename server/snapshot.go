@@ -3,6 +3,7 @@ package server
 import (
 	"time"
 
+	"github.com/twinsan/twinsan/server/transfer"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -62,10 +63,7 @@ type ChangesSpec struct {
 }
 
 // ChangedRange is a run of bytes in which two snapshots differ.
-type ChangedRange struct {
-	Offset, Length uint64
-	Hole           bool // it reads as zeros
-}
+type ChangedRange = transfer.Range
 
 // SnapshotAct is one step of a snapshot or a rollback on the owner of a volume.
 type SnapshotAct string

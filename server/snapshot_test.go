@@ -122,15 +122,15 @@ func TestSnapshots(t *testing.T) {
 	}
 	for _, n := range []*Node{a, b, w} { // the witness asks the owner
 		got, size := l.changes(n, ChangesSpec{Volume: "db", From: "s1", To: "s2"})
-		if want := []ChangedRange{{8192, 8192, false}}; !slices.Equal(got, want) || size != 16<<20 {
+		if want := []ChangedRange{{Offset: 8192, Length: 8192}}; !slices.Equal(got, want) || size != 16<<20 {
 			t.Errorf("node %s: changes %+v up to %d, want %+v", n.id.Name, got, size, want)
 		}
 		got, _ = l.changes(n, ChangesSpec{Volume: "db", To: "s1", Offset: 8192})
-		if want := []ChangedRange{{8192, 4096, false}}; !slices.Equal(got, want) {
+		if want := []ChangedRange{{Offset: 8192, Length: 4096}}; !slices.Equal(got, want) {
 			t.Errorf("node %s: all of s1 from 8192 on: %+v, want %+v", n.id.Name, got, want)
 		}
 		got, _ = l.changes(n, ChangesSpec{Volume: "db", From: "s2", To: "s1"})
-		if want := []ChangedRange{{8192, 4096, false}, {12288, 4096, true}}; !slices.Equal(got, want) {
+		if want := []ChangedRange{{Offset: 8192, Length: 4096}, {Offset: 12288, Length: 4096, Hole: true}}; !slices.Equal(got, want) {
 			t.Errorf("node %s: back: %+v, want %+v", n.id.Name, got, want)
 		}
 	}

@@ -2,6 +2,7 @@ package transfer
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -14,6 +15,8 @@ const (
 	Step = 1 << 20
 	// parallel steps keep a disk busy. More would only take memory, and time from hosts.
 	parallel = 4
+	// readsMost is how many short ranges are read side by side. Random writes of hosts leave changes of single blocks.
+	readsMost = 32
 
 	blockBytes = 4096
 )
@@ -25,35 +28,81 @@ type Source struct {
 	Hosts Hosts
 }
 
-// Read calls send with the content of a range, in the order of offsets. The range has whole blocks. The data is valid
-// until send returns.
-func (s *Source) Read(ctx context.Context, offset, length uint64, send func(offset uint64, data []byte) error) error {
-	buf := make([]byte, min(length, parallel*Step))
-	for length > 0 {
-		part := buf[:min(length, uint64(len(buf)))]
+// Range is a run of bytes of a snapshot.
+type Range struct {
+	Offset, Length uint64
+	Hole           bool // it reads as zeros and takes no space
+}
+
+// Piece is a part of a range with its content. A hole has no Data.
+type Piece struct {
+	Range
+	Data []byte
+}
+
+// Read calls send with the content of ranges of whole blocks, in their order. The data is valid until send returns.
+func (s *Source) Read(ctx context.Context, ranges []Range, send func(Piece) error) error {
+	buf := make([]byte, min(dataBytes(ranges), parallel*Step))
+	for ranges = slices.Clone(ranges); len(ranges) > 0; {
+		room := buf
 		if s.Hosts.Work() {
-			part = part[:min(len(part), small)]
+			room = buf[:min(len(buf), small)]
 		}
+		var pieces []Piece
+		pieces, ranges = cut(ranges, room)
 		began := time.Now()
-		g, reading := errgroup.WithContext(ctx)
-		for at := 0; at < len(part); at += Step {
-			g.Go(func() error {
-				return s.Fill(reading, vol.BlockNo((offset+uint64(at))/blockBytes), part[at:min(at+Step, len(part))])
-			})
-		}
-		if err := g.Wait(); err != nil {
+		if err := s.fill(ctx, pieces); err != nil {
 			return err
 		}
 		worked := time.Since(began)
-		for at := 0; at < len(part); at += Step {
-			if err := send(offset+uint64(at), part[at:min(at+Step, len(part))]); err != nil {
+		for _, p := range pieces {
+			if err := send(p); err != nil {
 				return err
 			}
 		}
 		if err := s.Hosts.Rest(ctx, worked); err != nil {
 			return err
 		}
-		offset, length = offset+uint64(len(part)), length-uint64(len(part))
 	}
 	return nil
+}
+
+func dataBytes(ranges []Range) (n uint64) {
+	for _, r := range ranges {
+		if !r.Hole {
+			n += r.Length
+		}
+	}
+	return n
+}
+
+// cut takes the pieces that are read together off the front of ranges, and divides room among them.
+func cut(ranges []Range, room []byte) (pieces []Piece, rest []Range) {
+	for reads := 0; len(ranges) > 0; {
+		r := &ranges[0]
+		p := Piece{Range: *r}
+		if !r.Hole {
+			if reads++; reads > readsMost || len(room) == 0 {
+				break
+			}
+			p.Length = min(r.Length, Step, uint64(len(room)))
+			p.Data, room = room[:p.Length:p.Length], room[p.Length:]
+		}
+		pieces = append(pieces, p)
+		if r.Offset, r.Length = r.Offset+p.Length, r.Length-p.Length; r.Length == 0 {
+			ranges = ranges[1:]
+		}
+	}
+	return pieces, ranges
+}
+
+// fill reads the data of pieces side by side.
+func (s *Source) fill(ctx context.Context, pieces []Piece) error {
+	g, ctx := errgroup.WithContext(ctx)
+	for _, p := range pieces {
+		if !p.Hole {
+			g.Go(func() error { return s.Fill(ctx, vol.BlockNo(p.Offset/blockBytes), p.Data) })
+		}
+	}
+	return g.Wait()
 }

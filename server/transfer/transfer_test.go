@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -164,22 +165,27 @@ func TestWriterEnds(t *testing.T) {
 }
 
 func TestRead(t *testing.T) {
-	want := noise(11 << 20)
+	want := noise(32 << 20)
 	source := &Source{Hosts: nobody, Fill: func(_ context.Context, start vol.BlockNo, dst []byte) error {
 		copy(dst, want[start*blockBytes:])
 		return nil
 	}}
-	got := make([]byte, len(want))
-	next := uint64(4096)
-	err := source.Read(context.Background(), 4096, uint64(len(want))-4096, func(offset uint64, data []byte) error {
-		if offset != next {
-			t.Fatalf("%d instead of %d", offset, next)
+	ranges := append(scattered(100), Range{1 << 20, 1 << 20, true}, Range{2<<20 + blockBytes, 11 << 20, false},
+		Range{16 << 20, blockBytes, false}, Range{20 << 20, 12 << 20, true})
+	var got []Range // with the pieces of a range joined
+	err := source.Read(t.Context(), ranges, func(p Piece) error {
+		if p.Hole != (p.Data == nil) || !p.Hole && !bytes.Equal(p.Data, want[p.Offset:][:p.Length]) {
+			t.Errorf("other content in %+v", p.Range)
 		}
-		next += uint64(copy(got[offset:], data))
+		if n := len(got); n > 0 && got[n-1].Offset+got[n-1].Length == p.Offset {
+			got[n-1].Length += p.Length
+		} else {
+			got = append(got, p.Range)
+		}
 		return nil
 	})
-	if err != nil || !bytes.Equal(got[4096:], want[4096:]) {
-		t.Errorf("%v, equal %v", err, bytes.Equal(got[4096:], want[4096:]))
+	if err != nil || !slices.Equal(got, ranges) {
+		t.Errorf("%v, sent %v", err, got)
 	}
 	bad := errors.New("bad")
 	source.Fill = func(_ context.Context, start vol.BlockNo, _ []byte) error {
@@ -188,8 +194,47 @@ func TestRead(t *testing.T) {
 		}
 		return nil
 	}
-	if err := source.Read(context.Background(), 0, 11<<20, func(uint64, []byte) error { return nil }); err != bad {
+	if err := source.Read(t.Context(), ranges, ignore); err != bad {
 		t.Error(err)
+	}
+}
+
+// scattered returns single blocks with gaps between them, as random writes leave them.
+func scattered(n uint64) (ranges []Range) {
+	for i := range n {
+		ranges = append(ranges, Range{Offset: 2 * i * blockBytes, Length: blockBytes})
+	}
+	return ranges
+}
+
+func ignore(Piece) error { return nil }
+
+// Single blocks are read and written side by side, and share one rest. Hosts still have three quarters of the time.
+func TestScatteredBlocks(t *testing.T) {
+	const blocks, each = 320, 10 * time.Millisecond
+	for busy, times := range map[float64]time.Duration{0: 1, 30: 1 + restTimes} {
+		synctest.Test(t, func(t *testing.T) {
+			hosts := func() float64 { return busy }
+			source := &Source{Hosts: hosts, Fill: func(context.Context, vol.BlockNo, []byte) error {
+				time.Sleep(each)
+				return nil
+			}}
+			began := time.Now()
+			err := source.Read(t.Context(), scattered(blocks), ignore)
+			if took := time.Since(began); err != nil || took != blocks/readsMost*times*each {
+				t.Errorf("reading beside %g commands of hosts: %s, %v", busy, took, err)
+			}
+
+			w := NewWriter(t.Context(), working(func(int) { time.Sleep(each) }), func() {}, hosts)
+			defer w.Close()
+			began = time.Now()
+			for _, r := range scattered(blocks + 1) {
+				err = errors.Join(err, w.Data(r.Offset, make([]byte, r.Length)))
+			}
+			if took := time.Since(began); err != nil || took != blocks/writesMost*times*each {
+				t.Errorf("writing beside %g commands of hosts: %s, %v", busy, took, err)
+			}
+		})
 	}
 }
 
@@ -226,9 +271,7 @@ func TestGivesWay(t *testing.T) {
 				work(len(dst))
 				return nil
 			}}
-			took("read", func() error {
-				return source.Read(t.Context(), 0, 4<<20, func(uint64, []byte) error { return nil })
-			})
+			took("read", func() error { return source.Read(t.Context(), []Range{{Length: 4 << 20}}, ignore) })
 			w := NewWriter(t.Context(), working(work), func() {}, hosts)
 			took("write", func() error { return errors.Join(w.Data(0, make([]byte, 4<<20)), w.Flush()) })
 			w.Close()

@@ -48,10 +48,18 @@ type Writer struct {
 	under []request
 	begun int
 	err   error
-	// lasted is how long the last request took.
-	lasted time.Duration
+	// worked is for how long requests have been under way since the last rest, up to the moment ended.
+	worked time.Duration
+	ended  time.Time
 
-	end uint64
+	end  uint64
+	turn turn
+}
+
+// turn is what a Writer has begun since its last rest.
+type turn struct {
+	requests int
+	bytes    uint64
 }
 
 // request is one that is under way. number counts from the first one of its Writer.
@@ -187,16 +195,25 @@ func (w *Writer) failure() error {
 	return w.err
 }
 
-// yield leaves time to hosts that are at work: then one request runs at a time, with a rest behind it.
-func (w *Writer) yield() error {
-	if !w.hosts.Work() {
+// yield comes before a request of this length. It leaves time to hosts that are at work: then a turn has small bytes
+// or writesMost requests at most, and a rest behind it.
+func (w *Writer) yield(length uint64) error {
+	w.turn = turn{w.turn.requests + 1, w.turn.bytes + length}
+	busy := w.hosts.Work()
+	if busy {
+		if w.turn.requests <= writesMost && w.turn.bytes <= small {
+			return nil
+		}
+		w.wait(func() bool { return len(w.under) == 0 })
+	}
+	w.mu.Lock()
+	worked := w.worked
+	w.worked = 0
+	w.mu.Unlock()
+	if w.turn = (turn{1, length}); !busy {
 		return nil
 	}
-	w.wait(func() bool { return len(w.under) == 0 })
-	w.mu.Lock()
-	lasted := w.lasted
-	w.mu.Unlock()
-	return w.hosts.Rest(w.ctx, lasted)
+	return w.hosts.Rest(w.ctx, worked)
 }
 
 // begin runs f beside the others. It returns the error of an earlier one.
@@ -204,7 +221,7 @@ func (w *Writer) begin(offset, length uint64, f func() error) error {
 	if offset < w.end {
 		return fmt.Errorf("offset %d comes behind %d", offset, w.end)
 	}
-	if err := w.yield(); err != nil {
+	if err := w.yield(length); err != nil {
 		return err
 	}
 	w.wait(func() bool { return len(w.under) == 0 || w.begun-w.under[0].number < writesMost })
@@ -224,7 +241,8 @@ func (w *Writer) begin(offset, length uint64, f func() error) error {
 		err := f()
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		w.lasted = time.Since(began)
+		now := time.Now()
+		w.worked, w.ended = w.worked+min(now.Sub(began), now.Sub(w.ended)), now
 		if err != nil && w.err == nil {
 			w.err = fmt.Errorf("write at offset %d: %w", offset, err)
 		}

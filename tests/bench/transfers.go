@@ -39,6 +39,8 @@ const (
 	rawImage   = "files.img"
 	qcow2Image = "files.qcow2"
 	filesName  = "files"
+	// The volume singlesName has singleBlocks, far apart, like the changes of a database between two backups.
+	singlesName, singleBlocks = "singles", 20_000
 )
 
 var (
@@ -46,23 +48,27 @@ var (
 	exportQcow2 = transfer{"export to qcow2", exportAs("qcow2")}
 	importRaw   = transfer{"import of a raw file", importOf(rawImage)}
 	importQcow2 = transfer{"import of qcow2", importOf(qcow2Image)}
-	firstBackup = transfer{"first backup, to a directory", backUp}
+	firstBackup = transfer{"first backup, to a directory", backupOf(filesName)}
+
+	singlesBackup = transfer{"backup of single blocks", backupOf(singlesName)}
 )
 
-// backUp saves the volume at a target that has nothing of it.
-func backUp(ctx context.Context, t *transfers) (undo func() error, err error) {
-	name := t.next("target")
-	if err := os.Mkdir(filepath.Join(t.dir, name), 0o700); err != nil {
-		return nil, err
+// backupOf saves a volume at a target that has nothing of it.
+func backupOf(volume string) func(context.Context, *transfers) (func() error, error) {
+	return func(ctx context.Context, t *transfers) (func() error, error) {
+		name := t.next("target")
+		if err := os.Mkdir(filepath.Join(t.dir, name), 0o700); err != nil {
+			return nil, err
+		}
+		if _, err := t.cluster.CLI(ctx, "backup", "target", "add", name, filepath.Join(t.dir, name)); err != nil {
+			return nil, err
+		}
+		_, err := t.cluster.CLI(ctx, "backup", "run", volume, "--target", name)
+		return func() error {
+			_, err := t.cluster.CLI(ctx, "backup", "target", "remove", name, "--yes")
+			return errors.Join(err, os.RemoveAll(filepath.Join(t.dir, name)))
+		}, err
 	}
-	if _, err := t.cluster.CLI(ctx, "backup", "target", "add", name, filepath.Join(t.dir, name)); err != nil {
-		return nil, err
-	}
-	_, err = t.cluster.CLI(ctx, "backup", "run", filesName, "--target", name)
-	return func() error {
-		_, err := t.cluster.CLI(ctx, "backup", "target", "remove", name, "--yes")
-		return errors.Join(err, os.RemoveAll(filepath.Join(t.dir, name)))
-	}, err
 }
 
 func (t *transfers) next(name string) string {
@@ -208,7 +214,15 @@ func (t *transfers) rates(ctx context.Context) (string, error) {
 // hosts measures a load of hosts alone and beside each kind of transfer, in turns.
 func (t *transfers) hosts(ctx context.Context) (string, error) {
 	type cell struct{ iops, p99, mbs []float64 }
-	rows := []transfer{{name: "nothing"}, exportRaw, importRaw, firstBackup}
+	v, err := t.cluster.CreateVolume(ctx, singlesName, "4G")
+	if err != nil {
+		return "", err
+	}
+	if _, err := lab.RunLoad(ctx, t.iscsiload, "--rw", "randwrite", "--iodepth", "32", "--ops",
+		fmt.Sprint(singleBlocks), t.cluster.URL(v.Owner, v.LUN)); err != nil {
+		return "", err
+	}
+	rows := []transfer{{name: "nothing"}, exportRaw, importRaw, firstBackup, singlesBackup}
 	cells := make([]cell, len(rows))
 	for range t.rounds {
 		for i, x := range rows {
@@ -232,8 +246,11 @@ func (t *transfers) hosts(ctx context.Context) (string, error) {
 			if err != nil {
 				return "", err
 			}
-			c := &cells[i]
-			c.iops, c.mbs = append(c.iops, r.IOPS), append(c.mbs, float64(t.bytes)/1e6/wall.Seconds())
+			c, moved := &cells[i], t.bytes
+			if x.name == singlesBackup.name {
+				moved = singleBlocks * 4096
+			}
+			c.iops, c.mbs = append(c.iops, r.IOPS), append(c.mbs, float64(moved)/1e6/wall.Seconds())
 			c.p99 = append(c.p99, max(r.Read.Latency.P99, r.Write.Latency.P99))
 			t.say("hosts beside %s: %.0f IOPS, p99 of reads %.0f us, of writes %.0f us; it took %.1f s", x.name, r.IOPS,
 				r.Read.Latency.P99, r.Write.Latency.P99, wall.Seconds())
