@@ -157,6 +157,9 @@ func (h *host) bring(c claim) {
 }
 
 func (h *host) unmap(c claim) {
+	if h.lead > 0 && h.r.IntN(8) == 0 {
+		c.off = 0
+	}
 	h.with(func() { h.change(c, Request{Op: OpUnmap}, newContent(0, c.n)) }, c)
 }
 
@@ -176,6 +179,9 @@ func (h *host) clone() {
 // or looks at the range.
 func (h *host) change(c claim, r Request, next *content) {
 	r.Off, r.Len = h.base(c.area)+uint64(c.off), uint64(c.n)
+	if r.Op == OpUnmap && r.Off == h.lead { // with the holes before it, as fstrim does (W8)
+		r.Off, r.Len = 0, h.lead+r.Len
+	}
 	err := h.send(c, &r)
 	if err == ErrNoClone {
 		return
