@@ -105,7 +105,7 @@ func dialCost(ctx context.Context, target string, keys []initiator.Key) (*costRu
 		return nil, err
 	}
 	name, number, _ := strings.Cut(strings.TrimPrefix(u.Path, "/"), "/")
-	lun, err := strconv.ParseUint(number, 10, 14)
+	lun, err := strconv.ParseUint(number, 10, 15)
 	if err != nil {
 		return nil, err
 	}
