@@ -16,7 +16,8 @@ const (
 	// parallel steps keep a disk busy. More would only take memory, and time from hosts.
 	parallel = 4
 	// readsMost is how many short ranges are read side by side. Random writes of hosts leave changes of single blocks.
-	readsMost = 32
+	// One long read has as many under way at a rotating disk, so a host waits no longer for these.
+	readsMost = 16
 
 	blockBytes = 4096
 )

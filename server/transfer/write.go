@@ -199,8 +199,7 @@ func (w *Writer) failure() error {
 // or writesMost requests at most, and a rest behind it.
 func (w *Writer) yield(length uint64) error {
 	w.turn = turn{w.turn.requests + 1, w.turn.bytes + length}
-	busy := w.hosts.Work()
-	if busy {
+	if w.hosts.Work() {
 		if w.turn.requests <= writesMost && w.turn.bytes <= small {
 			return nil
 		}
@@ -208,11 +207,8 @@ func (w *Writer) yield(length uint64) error {
 	}
 	w.mu.Lock()
 	worked := w.worked
-	w.worked = 0
+	w.worked, w.turn = 0, turn{1, length}
 	w.mu.Unlock()
-	if w.turn = (turn{1, length}); !busy {
-		return nil
-	}
 	return w.hosts.Rest(w.ctx, worked)
 }
 
