@@ -22,7 +22,7 @@ type edited interface {
 	write(h *hold, start vol.BlockNo, data []byte, whole bool) error
 	// clear unmaps whole blocks inside a held range, by one operation. It returns how many: up to count.
 	clear(h *hold, start vol.BlockNo, count uint32) (uint32, error)
-	// holes returns the chunks that are certainly holes, of those that a held range touches.
+	// holes returns the known holes among the chunks of a held range.
 	holes(h *hold) vol.Chunks
 }
 
@@ -62,7 +62,7 @@ func (e edit) unmap(off, n uint64) error {
 }
 
 // unmapBlocks drops the blocks [start, end). It skips holes, except in its first operation. That commit proves that
-// the holes were current, and makes them durable if relaxed writes have made them (W8).
+// the holes are current, and makes them durable (W8).
 func (e edit) unmapBlocks(start, end vol.BlockNo) error {
 	var holes vol.Chunks
 	if end-start > unmapPart {

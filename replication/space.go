@@ -23,7 +23,7 @@ type space struct {
 // its room may be out of date.
 const roomMargin = 8 << 20
 
-// holes returns the chunks that are certainly holes in this node's copy, of those that the blocks [start, end) touch.
+// holes returns the known holes of this node's copy among the chunks of the blocks [start, end).
 func (s *space) holes(start, end vol.BlockNo) vol.Chunks {
 	c := s.copy.Load()
 	if c == nil {

@@ -260,7 +260,7 @@ func (x *writer) clear(h *hold, start vol.BlockNo, count uint32) (uint32, error)
 	return count, err
 }
 
-// holes returns the holes of this node's copy in a locked range.
+// holes returns the known holes among the chunks of a locked range.
 func (x *writer) holes(h *hold) vol.Chunks { return x.space.holes(h.start, h.end) }
 
 // reduce turns data, whole blocks, into w's operation. Zero blocks need no data, blocks that the pool
