@@ -2,7 +2,6 @@ package replication
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs"
@@ -109,19 +108,6 @@ func (f *filling) chunkWorks(ctx context.Context, c chunked, sc *wire.SyncChunk,
 		}
 	}
 	return works, nil
-}
-
-// sentBlocks returns the contents that came with a chunk, by place.
-func sentBlocks(sc *wire.SyncChunk) (sent [wire.ChunkBlocks]*dedup.Block, err error) {
-	for k, i := range sc.Index {
-		b := &sc.Blocks[k]
-		// CHECKED: the store verifies the sum before it takes it
-		if b.Data == nil || b.Fingerprint != sc.Fingerprints[i] {
-			return sent, fmt.Errorf("block %d of chunk %d is not what was announced", i, sc.Chunk)
-		}
-		sent[i] = b
-	}
-	return sent, nil
 }
 
 // placed is content for a block where the replica has the fingerprint have. If that is equal already, the

@@ -147,7 +147,16 @@ func (j *chunkJob) survey(fps []dedup.Fingerprint) (err error) {
 	if j.sc.Index, err = s.lacking(j.method(wire.SyncCompare, wire.SnapCompare), j.meta(), len(fps)); err != nil {
 		return err
 	}
-	return j.read()
+	if err := j.read(); err != nil {
+		return err
+	}
+	// The replica would refuse the chunk without these, and they would be read with the range locked.
+	if index := withRepeatsOfLost(&j.sc); len(index) > len(j.sc.Index) {
+		j.keep()
+		j.sc.Index = index
+		return j.read()
+	}
+	return nil
 }
 
 // read reads the contents that the index names, all of them at once.

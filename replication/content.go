@@ -36,7 +36,7 @@ func (n *Node) ReadSnapshot(ctx context.Context, id vol.ID, start vol.BlockNo, d
 	}
 	for i := range blocks {
 		b := &blocks[i]
-		if dedup.IsLost(b.Encoding, len(b.Data)) {
+		if isLost(b) {
 			return fmt.Errorf("block %d: %w", start+vol.BlockNo(i), ErrMedium)
 		}
 		if err := dedup.Decode(dst[i*blockSize:(i+1)*blockSize], b.Encoding, b.Data); err != nil {

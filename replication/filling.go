@@ -117,7 +117,7 @@ func (f *filling) compareChunk(ctx context.Context, c fingerprinted, blocks uint
 }
 
 // lacks encodes the index of those fingerprints in want whose content is neither in its place nor anywhere else in
-// the pool.
+// the pool. It names each content once.
 func (f *filling) lacks(ctx context.Context, want, have []dedup.Fingerprint) []byte {
 	var missing []uint32
 	for i := range want {
@@ -131,7 +131,7 @@ func (f *filling) lacks(ctx context.Context, want, have []dedup.Fingerprint) []b
 		}
 		missing = append(missing, uint32(i))
 	}
-	return wire.AppendNeed(nil, wire.Header{}, missing)[wire.HeaderLen:]
+	return wire.AppendNeed(nil, wire.Header{}, firstOfEach(missing, want))[wire.HeaderLen:]
 }
 
 // compareAll makes the owner compare the whole copy, unless it does so already. An unreadable metadata

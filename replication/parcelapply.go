@@ -30,7 +30,7 @@ func places(meta, data []byte) (at []vol.BlockNo, sc wire.SyncChunk, err error) 
 func fingerprintsAt(ctx context.Context, c fingerprinted, at []vol.BlockNo,
 	sent *[wire.ChunkBlocks]*dedup.Block) ([]dedup.Fingerprint, error) {
 	have := make([]dedup.Fingerprint, len(at))
-	came := func(i int) bool { return sent[i] != nil && !dedup.IsLost(sent[i].Encoding, len(sent[i].Data)) }
+	came := func(i int) bool { return sent[i] != nil && !isLost(sent[i]) }
 	for i := 0; i < len(at); {
 		if came(i) {
 			have[i] = unreadable

@@ -64,7 +64,7 @@ func (r *intactRead) around(ctx context.Context, k int, index []uint32, dst []de
 	}
 	// Bad sectors lie side by side, and a refused read of many blocks needs a second one to name the block. So the
 	// blocks behind a lost one are read singly.
-	for k++; k < len(index) && dedup.IsLost(dst[k-1].Encoding, len(dst[k-1].Data)); k++ {
+	for k++; k < len(index) && isLost(&dst[k-1]); k++ {
 		if err := r.read(ctx, index[k:k+1], dst[k:k+1], buf[k*blockSize:]); err != nil {
 			return err
 		}
