@@ -43,6 +43,7 @@ type merger struct {
 	pass     func(ctx context.Context, c fingerprintCatalogue) error
 	interval time.Duration
 	stored   func() int64 // blocks since the store was opened
+	usage    func() usage
 	failure  func() error
 	news     news
 
@@ -59,6 +60,7 @@ type merger struct {
 	cancel  context.CancelFunc
 	begun   time.Time // begin of the last pass, or of the store
 	found   int64     // value of stored at that time; -1: a part of the pool is still to be looked at
+	growth  growth
 	done    float64
 	current MergeResult
 	last    MergeResult
@@ -148,24 +150,31 @@ func (m *merger) status() MergeStatus {
 	}
 }
 
-// due says whether a pass should begin: when one was asked for, or one interval after the last one began if blocks
-// were stored since. Without a catalogue none begins. The caller has m.mu.
-func (m *merger) due() bool {
-	return m.asked || m.open != nil && m.interval > 0 && time.Since(m.begun) >= m.interval && m.found != m.stored()
+// due says whether a pass should begin: when one was asked for, or if blocks were stored since the last one began. Then
+// it waits for its interval, unless the pool fills. Without a catalogue none begins. The caller has m.mu.
+func (m *merger) due(u usage) bool {
+	fills := m.growth.due(u, m.bytes.Load())
+	return m.asked || m.open != nil && m.interval > 0 && m.found != m.stored() &&
+		(fills || time.Since(m.begun) >= m.interval)
 }
+
+// mergeTick is how often the merger looks whether a pass is due.
+const mergeTick = 5 * time.Second
 
 // loop runs passes when they are due or asked for, until stop is closed.
 func (m *merger) loop(stop <-chan struct{}) {
-	tick := time.NewTicker(time.Minute)
+	tick := time.NewTicker(mergeTick)
 	defer tick.Stop()
 	for {
+		u := m.usage()
 		m.mu.Lock()
 		var ctx context.Context
-		begin := !m.ended && m.due()
+		begin := !m.ended && m.due(u)
 		if begin {
 			ctx, m.cancel = context.WithCancel(context.Background())
 			m.asked, m.running, m.done, m.begun = false, true, 0, time.Now()
 			m.found = m.stored()
+			m.growth.begin(u, m.bytes.Load())
 			m.current = MergeResult{Started: m.begun}
 		}
 		m.mu.Unlock()

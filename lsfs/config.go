@@ -47,8 +47,8 @@ type Config struct {
 	// It takes 16 to 40 bytes for each stored block. It may be deleted while the store is not open. Empty: duplicates
 	// that the index missed are not merged later.
 	Catalogue string
-	// MergeInterval is how often duplicates are searched in the background, if anything was stored. Default one hour;
-	// negative: only StartMerge begins a search.
+	// MergeInterval is how often duplicates are searched in the background, if anything was stored. A pool that fills
+	// is searched sooner. Default one hour; negative: only StartMerge begins a search.
 	MergeInterval time.Duration
 
 	// ColdAfter is how long a segment must be neither written nor much read until its blocks are cold. Cold blocks

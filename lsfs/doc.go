@@ -87,7 +87,8 @@
 //	tier.go flashscan.go drain.go  blocks that move between classes of devices, or leave a device
 //	drainroom.go                   the free segments that a drain needs before it begins
 //	trim.go                      freeing the blocks behind new ends, and of deleted volumes and snapshots
-//	background.go duplicates.go mergemark.go pairs.go pairproof.go  merging blocks that are stored twice
+//	background.go growth.go      when blocks that are stored twice are merged
+//	duplicates.go mergemark.go pairs.go pairproof.go  finding and merging them
 //	scrub.go scrubpass.go        passes that verify all that is stored, and repair it; their phases:
 //	scrubpages.go refcheck.go scrubblocks.go scrubsegments.go scrubcommits.go scrubproof.go
 //	repairer.go repairwalk.go repairtour.go  finding intact copies of many damaged blocks. These come from:

@@ -129,7 +129,7 @@ func (r *rooms) furnishCleaner(s *Store, c *Config) {
 func (r *rooms) furnishMerger(s *Store, c *Config) {
 	m := &r.merger
 	m.init(c.MergeInterval)
-	m.stored, m.failure, m.news = s.stats.blocksNew.Load, s.Failure, s.news
+	m.stored, m.usage, m.failure, m.news = s.stats.blocksNew.Load, core{s}.usage, s.Failure, s.news
 	m.pass = func(ctx context.Context, cat fingerprintCatalogue) error { return mergePass(ctx, s, cat) }
 	if c.Catalogue != "" {
 		m.open = func() (fingerprintCatalogue, error) { return catalogue.Open(c.Catalogue, s.id, c.Logger) }

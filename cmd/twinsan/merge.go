@@ -111,7 +111,8 @@ func mergeCommand(a *app) *cobra.Command {
 	start := action("start", "start", "Begin a pass now", `Look now for blocks that a pool stores twice, and
 merge them: in the pool of NODE or, if you name none, of every data node. A pass also
 begins by itself every merge-minutes (in the node's file), if anything was stored since
-the last one. It runs in the background and leaves hosts half of the time.`)
+the last one, and sooner while the pool fills. It runs in the background and leaves
+hosts half of the time.`)
 	stop := action("stop", "stop", "End the running pass; the next one begins at its usual time", "")
 	show := action("status", "show", "Show progress and what was merged", "")
 	return noun("merge", "Merging of blocks that are stored twice", nil, start, stop, show)
