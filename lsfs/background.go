@@ -56,6 +56,7 @@ type merger struct {
 	cond    sync.Cond // signals the end of a pass
 	asked   bool
 	running bool
+	urgent  bool // the running pass is due to the pool's growth
 	ended   bool
 	cancel  context.CancelFunc
 	begun   time.Time // begin of the last pass, or of the store
@@ -80,6 +81,9 @@ type MergeResult struct {
 type MergeStatus struct {
 	On      bool // a directory for the catalogue is configured
 	Running bool
+	// Awaited: the pool is nearly full, and a pass that its growth has made due may still free room. A caller that can
+	// wait should store nothing meanwhile.
+	Awaited bool
 	Done    float64 // part of the pass, while one runs
 	Current MergeResult
 	Last    MergeResult // the last pass that ended
@@ -142,20 +146,27 @@ func (m *merger) wait(ctx context.Context) error {
 }
 
 func (m *merger) status() MergeStatus {
+	u := m.usage()
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	_, urgent := m.due(u)
+	if urgent {
+		m.wake.raise() // the caller may wait for the pass, and the next tick is seconds away
+	}
 	return MergeStatus{
 		On: m.open != nil, Running: m.asked || m.running, Done: m.done, Current: m.current, Last: m.last,
 		Blocks: m.blocks.Load(), Bytes: m.bytes.Load(), CatalogueBytes: m.size.Load(),
+		Awaited: u.tight() && !m.ended && (urgent || m.running && m.urgent),
 	}
 }
 
 // due says whether a pass should begin: when one was asked for, or if blocks were stored since the last one began. Then
-// it waits for its interval, unless the pool fills. Without a catalogue none begins. The caller has m.mu.
-func (m *merger) due(u usage) bool {
+// it waits for its interval, unless the pool fills: that is urgent. Without a catalogue none begins. The caller has
+// m.mu.
+func (m *merger) due(u usage) (due, urgent bool) {
 	fills := m.growth.due(u, m.bytes.Load())
-	return m.asked || m.open != nil && m.interval > 0 && m.found != m.stored() &&
-		(fills || time.Since(m.begun) >= m.interval)
+	news := m.open != nil && m.interval > 0 && m.found != m.stored()
+	return m.asked || news && (fills || time.Since(m.begun) >= m.interval), news && fills
 }
 
 // mergeTick is how often the merger looks whether a pass is due.
@@ -169,11 +180,12 @@ func (m *merger) loop(stop <-chan struct{}) {
 		u := m.usage()
 		m.mu.Lock()
 		var ctx context.Context
-		begin := !m.ended && m.due(u)
+		due, urgent := m.due(u)
+		begin := due && !m.ended
 		if begin {
 			ctx, m.cancel = context.WithCancel(context.Background())
 			m.asked, m.running, m.done, m.begun = false, true, 0, time.Now()
-			m.found = m.stored()
+			m.found, m.urgent = m.stored(), urgent
 			m.growth.begin(u, m.bytes.Load())
 			m.current = MergeResult{Started: m.begun}
 		}

@@ -70,6 +70,11 @@ func TestDuplicatesFillPool(t *testing.T) {
 		if refused == 0 {
 			t.Error("the pool was never full")
 		}
+		time.Sleep(2 * mergeTick)
+		if u := (core{s}).usage(); !u.tight() || s.Merge().Awaited {
+			t.Errorf("the pool has %d bytes of room and has stopped growing; a merge is awaited: %v", u.room(),
+				s.Merge().Awaited)
+		}
 		mustCheck(t, s)
 	})
 }

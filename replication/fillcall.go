@@ -2,6 +2,7 @@ package replication
 
 import (
 	"errors"
+	"time"
 
 	"github.com/twinsan/twinsan/replication/link"
 	"github.com/twinsan/twinsan/replication/wire"
@@ -30,6 +31,9 @@ func (f *filling) serve(l *link.Link, h wire.Header, meta, data []byte, b *link.
 		if c == nil { // the copy was removed from this node meanwhile
 			l.ReplyError(h, link.ErrAbsent)
 			return
+		}
+		if (method == wire.SnapCompare || method == wire.SnapMissedCompare) && c.Meta().Inconsistent {
+			f.awaitMerge(l, attempt)
 		}
 		var out, outData []byte
 		var err error
@@ -75,6 +79,17 @@ func (f *filling) serve(l *link.Link, h wire.Header, meta, data []byte, b *link.
 		}
 		l.Reply(h, out, outData)
 	})
+}
+
+// mergePoll is how often a call that waits for room looks again.
+const mergePoll = 50 * time.Millisecond
+
+// awaitMerge delays the forging of a snapshot while the pool merges duplicates to make room (Y7). A forgery that finds
+// no room begins anew, so one with many duplicates would never end. The owner holds no range for such a call. It must
+// not be used in M3, where hosts wait for the forging.
+func (f *filling) awaitMerge(l *link.Link, attempt uint64) {
+	for f.pool.AwaitsMerge() && f.attempt.Load() == attempt && !l.Over().Load() && pause(f.ctx, mergePoll) {
+	}
 }
 
 // changesReplica returns true if a call changes this node's copy, relying on what the owner saw earlier

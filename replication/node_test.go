@@ -2,6 +2,7 @@ package replication
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -277,7 +278,7 @@ func (b *bench) startWith(id NodeID, c lsfs.Config) *testNode {
 }
 
 func (b *bench) openStore(c lsfs.Config) (*lsfs.Store, error) {
-	c.Key, c.L1Bytes, c.MetadataBytes, c.IndexBytes, c.Logger = b.key, 16<<20, 32<<20, 4<<20,
+	c.Key, c.L1Bytes, c.MetadataBytes, c.IndexBytes, c.Logger = b.key, 16<<20, 32<<20, cmp.Or(c.IndexBytes, 4<<20),
 		slog.New(slog.DiscardHandler)
 	return lsfs.Open(b.t.Context(), c)
 }

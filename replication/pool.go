@@ -33,6 +33,9 @@ type Pool interface {
 	// ReadFingerprint reads the stored form of a block; Data lies in buf.
 	ReadFingerprint(ctx context.Context, fp *dedup.Fingerprint, buf []byte) (dedup.Block, error)
 	Room() lsfs.Room
+	// AwaitsMerge returns true while the pool is nearly full, and may soon gain room by merging duplicates. It does
+	// no I/O.
+	AwaitsMerge() bool
 
 	Copy(id vol.ID) Copy // nil when this node has none
 	CreateCopy(ctx context.Context, id vol.ID, blocks uint64, replica ReplicaID) (Copy, error)
@@ -180,6 +183,8 @@ func appendOne(ctx context.Context, pool Pool, op *lsfs.Op) error {
 func Local(s *lsfs.Store) Pool { return localPool{s} }
 
 type localPool struct{ *lsfs.Store }
+
+func (p localPool) AwaitsMerge() bool { return p.Merge().Awaited }
 
 func (p localPool) Copy(id vol.ID) Copy {
 	if v := p.Volume(id); v != nil {
