@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"io"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/durationpb"
 

@@ -12,8 +12,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"golang.org/x/sys/unix"
 
 	"github.com/twinsan/twinsan/durable"
@@ -83,7 +83,7 @@ func (d *directory) Put(ctx context.Context, name string, data []byte) error {
 			return errFull
 		}
 		folder := path.Dir(name)
-		temporary := path.Join(folder, unfinished+uuid.NewString())
+		temporary := path.Join(folder, unfinished+uuid.New().String())
 		f, err := root.OpenFile(temporary, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 		if errors.Is(err, fs.ErrNotExist) {
 			if err := makeFolder(root, folder); err != nil {

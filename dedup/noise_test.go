@@ -3,8 +3,6 @@ package dedup
 import (
 	"bytes"
 	"testing"
-
-	"github.com/klauspost/compress/s2"
 )
 
 // TestNoiseIsNotTried checks that s2 is spared nearly all random blocks. s2 leaves its output behind the raw block.
@@ -50,7 +48,7 @@ func BenchmarkNoise(b *testing.B) {
 	out := make([]byte, EncodeRoom)
 	for block := range fileBlocks {
 		blocks++
-		n, skipped := len(s2.Encode(out, block)), noise((*[BlockSize]byte)(block))
+		n, skipped := len(encodeS2(out, block)), noise((*[BlockSize]byte)(block))
 		if n > compressedMax {
 			n = BlockSize
 			whole++

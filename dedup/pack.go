@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"sync"
 
-	"github.com/klauspost/compress/s2"
 	"github.com/klauspost/compress/zstd"
 )
 
@@ -64,7 +63,7 @@ func (p *Packer) Alone(dst []byte, enc Encoding, stored, plain []byte) (Encoding
 	got, best := enc, stored
 	if enc == Raw {
 		// s2 gives up soon on incompressible blocks, and zstd cannot compress them either.
-		fast := s2.Encode(p.fast[:], plain)
+		fast := encodeS2(p.fast[:], plain)
 		if len(fast) > compressedMax {
 			return enc, stored
 		}

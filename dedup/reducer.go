@@ -129,12 +129,18 @@ func (r *Reducer) Encode(dst, block []byte, compress bool) (Encoding, []byte) {
 		panic("dedup: Encode of a block that is not 4096 bytes")
 	}
 	if compress && !noise((*[BlockSize]byte)(block)) {
-		out := s2.Encode(dst[n:n+EncodeRoom:n+EncodeRoom], block)
+		out := encodeS2(dst[n:n+EncodeRoom:n+EncodeRoom], block)
 		if len(out) <= compressedMax {
 			return S2, dst[:n+len(out)]
 		}
 	}
 	return Raw, append(dst, block...)
+}
+
+// encodeS2 returns the s2 form of src, in dst if it has room.
+func encodeS2(dst, src []byte) []byte {
+	//lint:ignore SA1019 its successor has another format: docs/decisions/002-reduction.md
+	return s2.Encode(dst, src)
 }
 
 // CorruptError says that the stored bytes of a block are damaged. The caller that knows device and

@@ -158,8 +158,8 @@ func TestNoAllocations(t *testing.T) {
 }
 
 func TestDecodeRefuses(t *testing.T) {
-	good := s2.Encode(nil, halfRandom(1, 1000))
-	long := s2.Encode(nil, make([]byte, 2*BlockSize))
+	good := encodeS2(nil, halfRandom(1, 1000))
+	long := encodeS2(nil, make([]byte, 2*BlockSize))
 	for _, c := range []struct {
 		name   string
 		enc    Encoding

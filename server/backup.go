@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/twinsan/twinsan/backup"
@@ -20,7 +20,7 @@ type savedVolumes struct{ t *Transfers }
 
 // Take takes snapshots that go by themselves if no backup begins.
 func (s savedVolumes) Take(ctx context.Context, name string, volumes []vol.ID) (vol.ID, error) {
-	return s.t.snapshots.taker.take(ctx, uuid.NewString(), cluster.SnapshotSpec{Name: name, Volumes: volumes,
+	return s.t.snapshots.taker.take(ctx, uuid.New().String(), cluster.SnapshotSpec{Name: name, Volumes: volumes,
 		Until: time.Now().Add(time.Hour)})
 }
 

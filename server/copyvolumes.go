@@ -5,8 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/twinsan/twinsan/replication"
 	"github.com/twinsan/twinsan/server/cluster"
@@ -26,7 +25,7 @@ type copyVolumes struct {
 
 // Take implements remote.Volumes.
 func (c *copyVolumes) Take(ctx context.Context, name string, volumes []vol.ID) error {
-	_, err := c.taker.take(ctx, uuid.NewString(), cluster.SnapshotSpec{Name: name, Volumes: volumes, Replicated: true})
+	_, err := c.taker.take(ctx, uuid.New().String(), cluster.SnapshotSpec{Name: name, Volumes: volumes, Replicated: true})
 	return err
 }
 

@@ -6,8 +6,7 @@ import (
 	"fmt"
 	"sync"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/server/cluster"

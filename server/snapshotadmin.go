@@ -6,8 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/replication"
@@ -152,7 +151,7 @@ func (sn *Snapshots) create(ctx context.Context, name string, volumes []string, 
 		ids = append(ids, v.ID)
 	}
 	if request == "" {
-		request = uuid.NewString()
+		request = uuid.New().String()
 	}
 	group, err := sn.taker.take(ctx, request, cluster.SnapshotSpec{Name: name, Volumes: ids, Until: until})
 	if err != nil {

@@ -10,8 +10,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 	"google.golang.org/grpc/codes"
@@ -116,7 +116,7 @@ func (x *export) run(ctx context.Context, client *api.Client) error {
 	if x.own = x.snapshot == ""; x.own {
 		x.snapshot = "export-" + time.Now().UTC().Format("20060102-150405")
 		if _, err := client.Snapshots.CreateSnapshots(ctx, &v1.CreateSnapshotsRequest{Name: x.snapshot,
-			Volumes: []string{x.volume}, RequestId: uuid.NewString(), Temporary: true}); err != nil {
+			Volumes: []string{x.volume}, RequestId: uuid.New().String(), Temporary: true}); err != nil {
 			return err
 		}
 		defer func() {

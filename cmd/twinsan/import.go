@@ -10,8 +10,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -187,7 +187,7 @@ func (x *importer) create(ctx context.Context, client *api.Client, head stream.H
 	ctx, cancel := context.WithTimeout(ctx, x.a.timeout)
 	defer cancel()
 	p, r := head.Properties, &x.spec
-	r.Name, r.SizeBytes, r.RequestId, r.Filling = x.name, volumeSize(head), uuid.NewString(), x.filling
+	r.Name, r.SizeBytes, r.RequestId, r.Filling = x.name, volumeSize(head), uuid.New().String(), x.filling
 	r.LogicalBlockBytes, r.PhysicalBlockBytes, r.Thick, r.WritePolicy = p.LogicalBlock, p.PhysicalBlock, p.Thick,
 		p.WritePolicy
 	r.NoDedup, r.NoCompress = r.NoDedup || p.NoDedup, r.NoCompress || p.NoCompress

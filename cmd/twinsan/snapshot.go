@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/durationpb"
 
@@ -157,7 +157,7 @@ applications flush their data first.`,
 			}
 			return a.call(c, func(ctx context.Context, client *api.Client) error {
 				r, err := client.Snapshots.CreateSnapshots(ctx, &v1.CreateSnapshotsRequest{Name: name, Volumes: volumes,
-					RequestId: uuid.NewString(), Lock: lock})
+					RequestId: uuid.New().String(), Lock: lock})
 				if err != nil {
 					return err
 				}
@@ -383,7 +383,7 @@ order.`,
 			return a.call(c, func(ctx context.Context, client *api.Client) error {
 				v, err := client.Snapshots.CloneSnapshot(ctx, &v1.CloneSnapshotRequest{
 					Volume: volume, Snapshot: name, Name: args[1], SizeBytes: uint64(size), Hosts: hosts,
-					AnyHost: anyHost, RequestId: uuid.NewString(),
+					AnyHost: anyHost, RequestId: uuid.New().String(),
 				})
 				if err != nil {
 					return err

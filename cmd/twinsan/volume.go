@@ -3,8 +3,8 @@ package main
 import (
 	"context"
 	"fmt"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 
 	"github.com/twinsan/twinsan/api"
@@ -86,7 +86,7 @@ These three settings can be changed later: twinsan volume set.`,
 					Name: args[0], SizeBytes: uint64(size), Hosts: hosts, AnyHost: anyHost, NoDedup: noDedup,
 					NoCompress:        noCompress,
 					LogicalBlockBytes: uint32(block), PhysicalBlockBytes: uint32(physical), Thick: thick,
-					WritePolicy: policy, StrictReads: strict, Copies: copies, RequestId: uuid.NewString(),
+					WritePolicy: policy, StrictReads: strict, Copies: copies, RequestId: uuid.New().String(),
 					Reserve: reserve,
 				})
 				if err != nil {

@@ -1,12 +1,10 @@
 package disks
 
 import (
-	"encoding/hex"
 	"fmt"
 	"strings"
 	"sync/atomic"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/format"
@@ -41,12 +39,7 @@ func ParseClass(s string) (Class, error) {
 // ID names a disk of a pool for ever, wherever it is plugged in.
 type ID [16]byte
 
-func (d ID) String() string {
-	if id, err := uuid.FromBytes(d[:]); err == nil {
-		return id.String()
-	}
-	return hex.EncodeToString(d[:])
-}
+func (d ID) String() string { return uuid.UUID(d).String() }
 
 // Disk is one disk of the open pool. Its counters (Metered) have their own synchronisation. The exported fields never
 // change while the disk is in the pool. The store's lock guards all fields from state on.

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/twinsan/twinsan/backup"
@@ -122,7 +122,7 @@ func (r *Room) VerifyBackup(ctx context.Context, f Filter, progress func(b *Save
 		return err
 	}
 	// A backup that a schedule deletes meanwhile must not look like damage.
-	name := "verify " + uuid.NewString()
+	name := "verify " + uuid.New().String()
 	if err := repository.Reserve(ctx, name, b.ID); err == nil {
 		defer func() {
 			after, cancel := context.WithTimeout(context.WithoutCancel(ctx), runMax)

@@ -19,8 +19,7 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/twinsan/twinsan/backup"
 	"github.com/twinsan/twinsan/backup/backuptest"
@@ -354,7 +353,7 @@ func live(t *testing.T, for_ time.Duration, until func() bool, nodes ...*seat) {
 // restored returns the content of a backup.
 func (s *seat) restored(t *testing.T, volume string) []byte {
 	t.Helper()
-	_, o, err := s.room.RestoreBackup(t.Context(), Filter{Volume: volume}, "again-"+uuid.NewString()[:8], false)
+	_, o, err := s.room.RestoreBackup(t.Context(), Filter{Volume: volume}, "again-"+uuid.New().String()[:8], false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -743,7 +742,7 @@ func TestRestore(t *testing.T) {
 		}
 		for given, want := range map[string]error{"": cluster.ErrRefused, key: nil,
 			backup.NewKey().Text(): cluster.ErrRefused, "secret": cluster.ErrInvalid} {
-			if _, _, err := a.room.AddBackupTarget(t.Context(), Target{Name: "old" + uuid.NewString()[:4], Directory: folder},
+			if _, _, err := a.room.AddBackupTarget(t.Context(), Target{Name: "old" + uuid.New().String()[:4], Directory: folder},
 				Secrets{Key: given}); !errors.Is(err, want) {
 				t.Errorf("%q: %v", given, err)
 			}

@@ -5,8 +5,7 @@ import (
 	"encoding/binary"
 	"testing"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/twinsan/twinsan/server/cluster/seal"
 	"github.com/twinsan/twinsan/server/cluster/state"

@@ -4,8 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/twinsan/twinsan/replication"
 	"github.com/twinsan/twinsan/server/cluster/state"

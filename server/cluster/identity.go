@@ -11,8 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/replication"

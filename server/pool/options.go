@@ -6,8 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/lsfs/disks"

@@ -8,8 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/twinsan/twinsan/durable"
 	"github.com/twinsan/twinsan/lsfs/device"
@@ -76,7 +75,7 @@ func Read(dataDir string) (*Record, error) {
 		return nil, err
 	}
 	r := &Record{}
-	if err := json.Unmarshal(text, r); err != nil || r.Version != 2 || r.Pool == uuid.Nil {
+	if err := json.Unmarshal(text, r); err != nil || r.Version != 2 || r.Pool == uuid.Nil() {
 		return nil, damaged(dataDir)
 	}
 	return r, nil

@@ -4,14 +4,14 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
 	"slices"
 	"sync"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/twinsan/twinsan/replication"
 	"github.com/twinsan/twinsan/server/cluster"
@@ -90,7 +90,8 @@ type memory struct {
 func newMemory(t tester, name string, now func() time.Time, moments map[string][]byte, f *faults) *memory {
 	m := &memory{t: t, faults: f, machine: state.NewMachine(new(state.State)), now: now, moments: moments,
 		content: map[vol.ID][]byte{}, fences: map[vol.ID]int{}, taken: map[vol.ID][]byte{}, lost: map[vol.ID]error{}}
-	m.must(&state.Init{Cluster: state.ClusterInfo{Name: name, UUID: uuid.NewSHA1(uuid.Nil, []byte(name)), Created: now(),
+	sum := sha256.Sum256([]byte(name))
+	m.must(&state.Init{Cluster: state.ClusterInfo{Name: name, UUID: uuid.UUID(sum[:]), Created: now(),
 		Target: "iqn.2026-11.io.twinsan:" + name, FeatureLevel: state.FeatureLevel, CA: []byte("ca")},
 		Node: state.Node{ID: 1, Name: "a", Role: state.RoleData, Addresses: state.Addresses{Sync: "10.0.0.1:7"},
 			KeyPrint: [32]byte{1}, Joined: now()},

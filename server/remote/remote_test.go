@@ -9,8 +9,8 @@ import (
 	"testing"
 	"testing/iotest"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"pgregory.net/rapid"
 
 	"github.com/twinsan/twinsan/replication"

@@ -3,8 +3,7 @@ package remote
 import (
 	"context"
 	"fmt"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/twinsan/twinsan/server/cluster"
 )

@@ -8,8 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/twinsan/twinsan/server/cluster"
 	"github.com/twinsan/twinsan/server/config"
@@ -79,7 +78,7 @@ func (s *enrolment) forget(why error) error {
 // neverRan returns whether dir is left from an init that was interrupted while it formatted: the only node of a
 // cluster, which has never started.
 func neverRan(dir string) bool {
-	if begunPool(dir) == uuid.Nil {
+	if begunPool(dir) == uuid.Nil() {
 		return false
 	}
 	s, self, err := cluster.LastKnown(dir)
@@ -120,7 +119,7 @@ func (s *enrolment) check(ctx context.Context) error {
 	}
 	begun := begunPool(c.DataDir)
 	for _, path := range c.Store.Paths() {
-		if begun != uuid.Nil && pool.SuperblockOf(path, begun) != nil {
+		if begun != uuid.Nil() && pool.SuperblockOf(path, begun) != nil {
 			continue // formatPool wipes it
 		}
 		if err := pool.RefuseData(path, c.Store.DeviceSize > 0, s.wipe); err != nil {

@@ -7,8 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/twinsan/twinsan/cache"
 	"github.com/twinsan/twinsan/durable"
@@ -28,11 +27,11 @@ const begunFile = "pool.begun"
 func begunPool(dataDir string) uuid.UUID {
 	text, err := os.ReadFile(filepath.Join(dataDir, begunFile))
 	if err != nil {
-		return uuid.Nil
+		return uuid.Nil()
 	}
-	id, err := uuid.ParseBytes(text)
+	id, err := uuid.Parse(string(text))
 	if err != nil {
-		return uuid.Nil
+		return uuid.Nil()
 	}
 	return id
 }
@@ -44,7 +43,7 @@ func formatPool(ctx context.Context, c *config.Config, wipe bool) error {
 		return err
 	}
 	paths := c.Store.Paths()
-	if old := begunPool(c.DataDir); old != uuid.Nil {
+	if old := begunPool(c.DataDir); old != uuid.Nil() {
 		for _, p := range paths {
 			if _, err := wipeDevice(p, old); err != nil {
 				return err

@@ -7,8 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/server/cluster"

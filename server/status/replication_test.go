@@ -3,8 +3,7 @@ package status
 import (
 	"testing"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/twinsan/twinsan/server/cluster"
 )

@@ -10,11 +10,11 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+	"uuid"
 
 	"github.com/chromedp/cdproto/cdp"
 	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/chromedp"
-	"github.com/google/uuid"
 
 	"github.com/twinsan/twinsan/server/load"
 	"github.com/twinsan/twinsan/server/scsi"

@@ -2,6 +2,7 @@ package state
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"encoding/binary"
 	"flag"
 	"fmt"
@@ -10,8 +11,7 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/twinsan/twinsan/replication"
 	"github.com/twinsan/twinsan/server/cluster/seal"
@@ -91,8 +91,14 @@ func joinCommand(id byte) *Join {
 	return x
 }
 
+// uuidOf returns the same UUID for the same name.
+func uuidOf(name string) uuid.UUID {
+	sum := sha256.Sum256([]byte(name))
+	return uuid.UUID(sum[:])
+}
+
 func volumeCommand(name string) *CreateVolume {
-	return &CreateVolume{Name: name, UUID: uuid.NewSHA1(uuid.Nil, []byte(name)),
+	return &CreateVolume{Name: name, UUID: uuidOf(name),
 		NAA: [8]byte{0x30, name[0], name[len(name)-1], byte(len(name))}, Serial: name, SizeBytes: 1 << 20,
 		BlockBytes: 512, PhysicalBytes: 4096, Thin: true, Dedup: true}
 }
@@ -262,7 +268,7 @@ func TestApplyRefusals(t *testing.T) {
 		{"volume of odd size", changed(func(x *CreateVolume) { x.SizeBytes = 4097 }), CodeInvalid},
 		{"volume too large", changed(func(x *CreateVolume) { x.SizeBytes = MaxVolumeBytes + 4096 }), CodeInvalid},
 		{"volume of odd blocks", changed(func(x *CreateVolume) { x.BlockBytes = 1024 }), CodeInvalid},
-		{"volume without UUID", changed(func(x *CreateVolume) { x.UUID = uuid.Nil }), CodeInvalid},
+		{"volume without UUID", changed(func(x *CreateVolume) { x.UUID = uuid.Nil() }), CodeInvalid},
 		{"volume UUID taken", changed(func(x *CreateVolume) { x.UUID = volumeCommand("vm1").UUID }), CodeExists},
 		{"volume for a stranger", changed(func(x *CreateVolume) { x.Hosts = []string{"nobody"} }), CodeNotFound},
 		{"delete nothing", &DeleteVolume{Volume: 9}, CodeNotFound},

@@ -5,8 +5,7 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/twinsan/twinsan/vol"
 )
@@ -56,7 +55,7 @@ func (x *ChangeRelation) apply(e *edit) Result {
 	switch {
 	case old == nil && next.Revision != 0, old != nil && old.Revision != next.Revision:
 		return refuse(CodeConflict, "the replication was changed at this moment: try again")
-	case next.ID == uuid.Nil || next.Cluster == uuid.Nil || next.Cluster == e.s.Cluster.UUID:
+	case next.ID == uuid.Nil() || next.Cluster == uuid.Nil() || next.Cluster == e.s.Cluster.UUID:
 		return refuse(CodeInvalid, "a replication goes to another cluster")
 	case next.Role < RelationSends || next.Role > RelationTakes || next.Term == 0:
 		return refuse(CodeInvalid, "a replication has a direction")

@@ -3,8 +3,7 @@ package state
 import (
 	"slices"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/twinsan/twinsan/server/cluster/seal"
 )

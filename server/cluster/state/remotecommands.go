@@ -3,8 +3,7 @@ package state
 import (
 	"slices"
 	"strings"
-
-	"github.com/google/uuid"
+	"uuid"
 )
 
 // SetRemote adds another cluster or, with Change, replaces what is known of one. The token comes sealed.
@@ -26,7 +25,7 @@ func (x *SetRemote) apply(e *edit) Result {
 	switch {
 	case !ValidName(r.Name):
 		return refuse(CodeInvalid, "%q is not a name for another cluster: %s", r.Name, NameRule)
-	case len(r.Addresses) == 0 || len(r.Addresses) > maxAddresses || r.Cluster == uuid.Nil || len(r.CA) == 0 ||
+	case len(r.Addresses) == 0 || len(r.Addresses) > maxAddresses || r.Cluster == uuid.Nil() || len(r.CA) == 0 ||
 		len(r.Token) == 0 || !validWindows(r.Windows):
 		return refuse(CodeInvalid, "another cluster has 1 to %d addresses, a UUID, a CA, a token, and %d rates for "+
 			"times of day at most", maxAddresses, maxWindows)

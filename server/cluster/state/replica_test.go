@@ -7,8 +7,7 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/twinsan/twinsan/replication"
 	"github.com/twinsan/twinsan/vol"
@@ -376,7 +375,7 @@ func TestPromote(t *testing.T) {
 		"an old epoch":       {x(func(x *Promote) { x.Expect-- }), CodeConflict},
 		"no replica":         {x(func(x *Promote) { x.Node = 4 }), CodeNotFound},
 		"the only good copy": {x(func(x *Promote) { x.Node = 1; x.Others[0].Node = 2 }), CodeRefused},
-		"no lineage":         {x(func(x *Promote) { x.Lineage = uuid.Nil }), CodeInvalid},
+		"no lineage":         {x(func(x *Promote) { x.Lineage = uuid.Nil() }), CodeInvalid},
 		"others keep theirs": {x(func(x *Promote) { x.Others = nil }), CodeInvalid},
 		"an id twice":        {x(func(x *Promote) { x.Others[0].ID = old[1].ID }), CodeInvalid},
 	} {

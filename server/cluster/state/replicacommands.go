@@ -3,8 +3,7 @@ package state
 import (
 	"cmp"
 	"slices"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/twinsan/twinsan/replication"
 	"github.com/twinsan/twinsan/vol"
@@ -419,7 +418,7 @@ func (x *Promote) apply(e *edit) Result {
 		return refuse(CodeRefused, "volume %s has never been served: there is nothing on it", v.Name)
 	case v.LacksContent(e.s.NodeName(x.Node)) != "":
 		return refuse(CodeRefused, "%s", v.LacksContent(e.s.NodeName(x.Node)))
-	case x.Lineage == uuid.Nil || x.Lineage == v.Lineage:
+	case x.Lineage == uuid.Nil() || x.Lineage == v.Lineage:
 		return refuse(CodeInvalid, "a promoted volume needs a lineage of its own")
 	}
 	w := *v

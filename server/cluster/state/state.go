@@ -4,8 +4,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/twinsan/twinsan/replication"
 	"github.com/twinsan/twinsan/server/cluster/seal"
