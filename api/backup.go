@@ -6,7 +6,6 @@ import (
 	"fmt"
 
 	"google.golang.org/grpc"
-	"google.golang.org/protobuf/proto"
 
 	v1 "github.com/twinsan/twinsan/api/v1"
 	"github.com/twinsan/twinsan/backup"
@@ -62,7 +61,7 @@ func targetSpec(t *v1.BackupTarget) backups.Target {
 }
 
 func backupPolicy(p backup.Policy) *v1.BackupPolicy {
-	number := func(n int) *uint32 { return proto.Uint32(uint32(n)) }
+	number := func(n int) *uint32 { return new(uint32(n)) }
 	return &v1.BackupPolicy{Hourly: number(p.Hourly), Daily: number(p.Daily), Weekly: number(p.Weekly),
 		Monthly: number(p.Monthly)}
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -45,9 +46,7 @@ func (b *browser) ask(method, path, body string) (status int, answer map[string]
 	if err != nil {
 		b.t.Fatal(err)
 	}
-	for k, v := range b.header {
-		r.Header[k] = v
-	}
+	maps.Copy(r.Header, b.header)
 	response, err := b.Do(r)
 	if err != nil {
 		b.t.Fatalf("%s %s: %v", method, path, err)

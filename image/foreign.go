@@ -100,7 +100,7 @@ func alone(ctx context.Context, tool string, f *os.File, path, format string) er
 
 func run(ctx context.Context, tool string, args ...string) ([]byte, error) {
 	out, err := exec.CommandContext(ctx, tool, args...).Output()
-	if failed := (*exec.ExitError)(nil); errors.As(err, &failed) {
+	if failed, ok := errors.AsType[*exec.ExitError](err); ok {
 		return nil, fmt.Errorf("qemu-img %s: %s", args[0], strings.TrimSpace(string(failed.Stderr)))
 	}
 	return out, err

@@ -217,7 +217,7 @@ func TestCloneNearlyFull(t *testing.T) {
 	v := mustCreate(t, s, 1, 4<<20)
 	c := newClient(t, s)
 	c.must(c.write(1, 1, 512*1000, small(1)))
-	fillEqual(c, v, ptr(vol.Seq(1)), 0, 2048)
+	fillEqual(c, v, new(vol.Seq(1)), 0, 2048)
 	seq := v.Meta().Durable.Seq
 	var err error
 	at := vol.BlockNo(4096)
@@ -304,5 +304,3 @@ func TestAdmittedBeforeStuck(t *testing.T) {
 	mustCheck(t, s)
 	mustClose(t, s)
 }
-
-func ptr[T any](v T) *T { return &v }

@@ -714,7 +714,7 @@ func TestDrainUnreadable(t *testing.T) {
 	buf := make([]byte, dedup.BlockSize)
 	for no := range uint64(blocks) {
 		err := v.Read(ctx, no*dedup.BlockSize, buf)
-		if bad := (*CorruptError)(nil); errors.As(err, &bad) {
+		if _, ok := errors.AsType[*CorruptError](err); ok {
 			b, _ := c.reduce(noise(no), false)
 			err = v.Repair(ctx, vol.BlockNo(no), b)
 		}

@@ -492,8 +492,7 @@ func TestGroupThatIsNone(t *testing.T) {
 		change(&e)
 		put(e)
 		err := s.Volume(1).Read(ctx, uint64(at)*dedup.BlockSize, buf)
-		var ce *CorruptError
-		if !errors.As(err, &ce) {
+		if _, ok := errors.AsType[*CorruptError](err); !ok {
 			t.Errorf("%s: %v", name, err)
 		}
 		if r, err := s.check(ctx, true); err != nil || r.OK() {

@@ -19,8 +19,7 @@ import (
 // one.
 func (s *loader) recover() error {
 	first := s.recoverFrom(s.pool.Checkpoint, s.pool.Root)
-	var damage *CorruptError
-	if !errors.As(first, &damage) {
+	if _, ok := errors.AsType[*CorruptError](first); !ok {
 		return first
 	}
 	if len(s.pool.Previous) == 0 {

@@ -209,7 +209,7 @@ func TestLostCapacityDoesNotFit(t *testing.T) {
 	stored, refused := 0, 0
 	for no := range uint64(overfullBlocks) {
 		err := v.Read(ctx, no*dedup.BlockSize, buf)
-		if bad := (*CorruptError)(nil); errors.As(err, &bad) {
+		if _, ok := errors.AsType[*CorruptError](err); ok {
 			b, _ := o.reduce(noise(o.content[no]), false)
 			eventually(t, "the cleaner makes room", func() bool { // a repair does not wait for it
 				err = v.Repair(ctx, vol.BlockNo(no), b)

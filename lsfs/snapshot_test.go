@@ -46,9 +46,7 @@ func (g *gallery) content(size uint64) *content {
 func (p *content) clone() *content {
 	q := &content{size: p.size, farStart: p.farStart, near: slices.Clone(p.near), far: slices.Clone(p.far),
 		annex: slices.Clone(p.annex), version: map[uint64]vol.Seq{}, floor: p.floor}
-	for c, v := range p.version {
-		q.version[c] = v
-	}
+	maps.Copy(q.version, p.version)
 	return q
 }
 

@@ -25,10 +25,9 @@ func (n *Node) ReadSnapshot(ctx context.Context, id vol.ID, start vol.BlockNo, d
 	}
 	index := adjacent(len(dst) / blockSize)
 	blocks, stored := make([]dedup.Block, len(index)), make([]byte, len(dst))
-	var bad *badBlock
 	err := v.owner.mender.readIntact(ctx, s, start, index, blocks, stored,
 		func(*lsfs.CorruptError) bool { return false })
-	if errors.As(err, &bad) {
+	if bad, ok := errors.AsType[*badBlock](err); ok {
 		return fmt.Errorf("block %d: %w", bad.block, err)
 	}
 	if err != nil {

@@ -347,7 +347,7 @@ func TestLevelledAndDeposed(t *testing.T) {
 	close(g.open)
 	eventually(t, "the new owner is done with the others", func() bool {
 		stacks := make([]byte, 1<<20)
-		for _, s := range bytes.Split(stacks[:runtime.Stack(stacks, true)], []byte("\n\n")) {
+		for s := range bytes.SplitSeq(stacks[:runtime.Stack(stacks, true)], []byte("\n\n")) {
 			if bytes.Contains(s, []byte("(*activation).run(")) && bytes.Contains(s, []byte("(*Volume).hush(")) {
 				return true
 			}

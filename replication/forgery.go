@@ -208,8 +208,7 @@ func (f *forgery) fill(d *difference) error {
 	if err == nil {
 		err = s.eachChunk(chunks, func(chunk uint32) error { return s.copySnapshotChunk(x, chunk, f.live) })
 	}
-	var bad *badBlock
-	if errors.As(err, &bad) {
+	if bad, ok := errors.AsType[*badBlock](err); ok {
 		return fmt.Errorf("block %d of snapshot %d cannot be read on any node, delete the snapshot: %w", bad.block,
 			x.ID(), err)
 	}

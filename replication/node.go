@@ -219,7 +219,7 @@ func (n *Node) fail(r *Request, err error) {
 	}
 	if end == ErrMedium {
 		r.Bad = r.Off &^ (blockSize - 1)
-		if bad := (*badBlock)(nil); errors.As(err, &bad) {
+		if bad, ok := errors.AsType[*badBlock](err); ok {
 			r.Bad = uint64(bad.block) * blockSize
 		}
 	}

@@ -182,7 +182,7 @@ func TestHostsUseWhatIsRestored(t *testing.T) {
 		t.Fatal(err)
 	}
 	move := func(to string) {
-		if _, err := follow(l, a, func(n *Node, here bool) (*status.Volume, error) {
+		if _, err := l.follow(a, func(n *Node, here bool) (*status.Volume, error) {
 			return n.Volumes.MoveVolume(ctx, "again", to, here)
 		}); err != nil {
 			t.Logf("move to %s: %v", to, err) // a copy may be out of sync at this moment

@@ -129,7 +129,7 @@ func (n *Node) farewell() {
 			n.log.Warn("the other nodes were not told why this one stops", "err", err)
 		}
 	}
-	if disk := (*failedDisk)(nil); errors.As(*err, &disk) {
+	if disk, ok := errors.AsType[*failedDisk](*err); ok {
 		told, state := false, n.cluster.State()
 		if self := state.Node(n.id.Node); self != nil {
 			_, told = status.FailureOf(state, self)

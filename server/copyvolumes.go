@@ -25,7 +25,8 @@ type copyVolumes struct {
 
 // Take implements remote.Volumes.
 func (c *copyVolumes) Take(ctx context.Context, name string, volumes []vol.ID) error {
-	_, err := c.taker.take(ctx, uuid.New().String(), cluster.SnapshotSpec{Name: name, Volumes: volumes, Replicated: true})
+	spec := cluster.SnapshotSpec{Name: name, Volumes: volumes, Replicated: true}
+	_, err := c.taker.take(ctx, uuid.New().String(), spec)
 	return err
 }
 

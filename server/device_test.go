@@ -40,7 +40,7 @@ func TestChangeDevices(t *testing.T) {
 		t.Fatal(err)
 	}
 	second := filepath.Join(c.DataDir, "disk1")
-	d, err := follow(l, w, func(n *Node, here bool) (*status.Device, error) {
+	d, err := l.follow(w, func(n *Node, here bool) (*status.Device, error) {
 		return n.ChangeDevice(ctx, DeviceChange{Action: DeviceAdd, Node: "a", Path: second, Size: 256 << 20,
 			Class: "capacity"}, here)
 	})

@@ -41,8 +41,7 @@ func (f *failedDisk) Error() string {
 
 // diskFailure names the disk in an error of the store, if a disk caused it.
 func diskFailure(err error) error {
-	var d *device.Error
-	if errors.As(err, &d) {
+	if d, ok := errors.AsType[*device.Error](err); ok {
 		return &failedDisk{d.Path, fmt.Sprintf("%s: %v", d.Op, d.Err)}
 	}
 	return err

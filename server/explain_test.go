@@ -22,7 +22,7 @@ func TestExplainPool(t *testing.T) {
 	a, b := l.join(ca, cb)
 	l.fill(a, b, data)
 	told := 0.0
-	x, err := follow(l, a, func(n *Node, here bool) (*PoolExplained, error) {
+	x, err := l.follow(a, func(n *Node, here bool) (*PoolExplained, error) {
 		return n.ExplainPool(ctx, "b", true, here, func(d float64) error { told = d; return nil })
 	})
 	if err != nil {

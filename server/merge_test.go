@@ -61,7 +61,7 @@ func TestMergeNode(t *testing.T) {
 
 func (l *lab) merge(n *Node, name string, action MergeAction) (*Merge, error) {
 	l.t.Helper()
-	return follow(l, n, func(n *Node, here bool) (*Merge, error) {
+	return l.follow(n, func(n *Node, here bool) (*Merge, error) {
 		return n.MergeNode(l.t.Context(), name, action, here)
 	})
 }

@@ -114,7 +114,7 @@ func (p labPeers) ReadSnapshot(ctx context.Context, node replication.NodeID, _ s
 }
 
 // follow calls f on a node, and as the API does on the other node that has to answer instead.
-func follow[T any](l *lab, n *Node, f func(n *Node, here bool) (T, error)) (out T, err error) {
+func (l *lab) follow[T any](n *Node, f func(n *Node, here bool) (T, error)) (out T, err error) {
 	l.t.Helper()
 	err = l.ask(func() (err error) {
 		out, err = f(n, false)
@@ -138,7 +138,7 @@ func follow[T any](l *lab, n *Node, f func(n *Node, here bool) (T, error)) (out 
 func (l *lab) check(n *Node, volume string) ([]status.Digest, bool, error) {
 	l.t.Helper()
 	equal := false
-	digests, err := follow(l, n, func(n *Node, here bool) (digests []status.Digest, err error) {
+	digests, err := l.follow(n, func(n *Node, here bool) (digests []status.Digest, err error) {
 		digests, equal, err = n.Volumes.CheckVolume(l.t.Context(), volume, here)
 		return digests, err
 	})

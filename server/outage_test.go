@@ -624,7 +624,7 @@ func TestOwnerStandsStill(t *testing.T) {
 	cleared := make(chan error, 1)
 	go func() {
 		_, _, err := heir.Volumes.ClearReservations(ctx, "vm", false, false)
-		if other := (*Elsewhere)(nil); errors.As(err, &other) { // as the API does
+		if other, ok := errors.AsType[*Elsewhere](err); ok { // as the API does
 			err = other.Call(ctx, frozen.hang)
 		}
 		cleared <- err

@@ -171,7 +171,7 @@ func TestRemoveReplicationElsewhere(t *testing.T) {
 	if _, err := other.Replications.RemoveReplication(ctx, "data", false, true); !errors.Is(err, ErrNotReady) {
 		t.Errorf("a node that does not own the copy: %v", err)
 	}
-	if _, err := follow(l, other, func(n *Node, here bool) (*Replication, error) {
+	if _, err := l.follow(other, func(n *Node, here bool) (*Replication, error) {
 		return n.Replications.RemoveReplication(ctx, "data", false, here)
 	}); err != nil {
 		t.Error(err)

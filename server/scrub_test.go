@@ -123,7 +123,7 @@ func TestScrubRepairsFromTheOtherNode(t *testing.T) {
 
 func (l *lab) scrub(n *Node, name string, action ScrubAction, fullSpeed bool) (*status.Scrub, error) {
 	l.t.Helper()
-	return follow(l, n, func(n *Node, here bool) (*status.Scrub, error) {
+	return l.follow(n, func(n *Node, here bool) (*status.Scrub, error) {
 		return n.ScrubNode(l.t.Context(), name, action, fullSpeed, here)
 	})
 }

@@ -50,7 +50,7 @@ func repeated(n *Node, id vol.ID, request replication.Request) error {
 
 func (l *lab) changes(n *Node, spec ChangesSpec) (all []ChangedRange, size uint64) {
 	l.t.Helper()
-	all, err := follow(l, n, func(n *Node, here bool) (all []ChangedRange, err error) {
+	all, err := l.follow(n, func(n *Node, here bool) (all []ChangedRange, err error) {
 		spec.OwnerOnly = here
 		err = n.Snapshots.Changes(l.t.Context(), spec, func(r []ChangedRange, next uint64) error {
 			all, size = append(all, r...), next

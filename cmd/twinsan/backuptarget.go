@@ -219,7 +219,7 @@ a new cluster opens the backups of a lost one.`,
 				if r.KeySecret, err = a.readSecret("--key-file", keyFile, "key"); err != nil {
 					return err
 				}
-				for _, word := range strings.Fields(r.KeySecret) { // the file may have the whole output of "target add"
+				for word := range strings.FieldsSeq(r.KeySecret) { // the file may have the whole output of "target add"
 					if strings.HasPrefix(strings.ToUpper(word), "TWB1-") {
 						r.KeySecret = word
 					}

@@ -169,7 +169,7 @@ func TestScenarios(t *testing.T) {
 			}
 			c := newCLI(t)
 			var got strings.Builder
-			for _, line := range strings.Split(string(text), "\n") {
+			for line := range strings.SplitSeq(string(text), "\n") {
 				if strings.HasPrefix(line, "%") {
 					got.WriteString(line + "\n")
 					if name, ok := strings.CutPrefix(line, "% set "); ok {
@@ -187,7 +187,7 @@ func TestScenarios(t *testing.T) {
 				}
 				out, errs, code := c.run(t.Context(), strings.Fields(command)...)
 				got.WriteString(line + "\n" + out)
-				for _, l := range strings.Split(strings.TrimSuffix(errs, "\n"), "\n") {
+				for l := range strings.SplitSeq(strings.TrimSuffix(errs, "\n"), "\n") {
 					if errs != "" {
 						got.WriteString("! " + l + "\n")
 					}
@@ -440,7 +440,7 @@ func TestJSONIsStable(t *testing.T) {
 				t.Errorf("%s: nothing at %q in %s", test.command, path, out)
 				continue
 			}
-			for _, f := range strings.Fields(want) {
+			for f := range strings.FieldsSeq(want) {
 				if _, ok := got[f]; !ok {
 					t.Errorf("%s: %s lacks %q", test.command, path, f)
 				}
@@ -456,7 +456,7 @@ func TestJSONIsStable(t *testing.T) {
 }
 
 func at(v any, path string) any {
-	for _, key := range strings.Split(path, ".") {
+	for key := range strings.SplitSeq(path, ".") {
 		switch x := v.(type) {
 		case map[string]any:
 			if key != "" {

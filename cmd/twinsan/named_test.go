@@ -71,7 +71,7 @@ func textFiles(t *testing.T) []string {
 		t.Skipf("this is no checkout: %v", err)
 	}
 	var files []string
-	for _, f := range strings.Fields(string(out)) {
+	for f := range strings.FieldsSeq(string(out)) {
 		switch filepath.Ext(f) {
 		case ".go", ".md", ".yml", ".yaml", ".toml", ".sh", ".service", ".html", ".proto":
 			if !strings.HasSuffix(f, "_test.go") && !strings.HasSuffix(f, ".pb.go") {

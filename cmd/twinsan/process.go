@@ -48,7 +48,7 @@ func lookUp(pid int) (processState, string) {
 		return processGone, ""
 	}
 	// The name stands in parentheses and may contain anything.
-	_, rest, ok := strings.Cut(string(stat[max(0, strings.LastIndexByte(string(stat), ')')):]), ") ")
+	_, rest, ok := strings.CutLast(string(stat), ") ")
 	fields := strings.Fields(rest)
 	if !ok || len(fields) < 20 {
 		return processGone, ""

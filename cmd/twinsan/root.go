@@ -39,8 +39,7 @@ func (a *app) run(ctx context.Context, args []string) int {
 
 // explain turns an error into an exit code and a text for people.
 func explain(err error) (int, string) {
-	var f *failure
-	if errors.As(err, &f) {
+	if f, ok := errors.AsType[*failure](err); ok {
 		if f.err == nil {
 			return f.code, ""
 		}
@@ -53,8 +52,7 @@ func explain(err error) (int, string) {
 	case errors.Is(err, server.ErrInvalid):
 		return exitUsage, err.Error()
 	}
-	var file *config.Error
-	if errors.As(err, &file) {
+	if _, ok := errors.AsType[*config.Error](err); ok {
 		return exitUsage, err.Error()
 	}
 	if s, ok := status.FromError(err); ok && s.Code() != codes.OK {

@@ -129,7 +129,7 @@ func TestTopLive(t *testing.T) {
 	x.resize(30, 3)
 	small := x.shows("\x1b[H", "VOLUME")
 	small = small[strings.LastIndex(small, "\x1b[H"):] // the end of the large picture may come first
-	for _, line := range strings.Split(small, "\r\n") {
+	for line := range strings.SplitSeq(small, "\r\n") {
 		if len(strings.NewReplacer("\x1b[H", "", "\x1b[K", "", "\x1b[J", "").Replace(line)) > 30 {
 			t.Errorf("a line is wider than the window: %q", line)
 		}

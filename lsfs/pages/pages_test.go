@@ -2,6 +2,7 @@ package pages
 
 import (
 	"errors"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -169,9 +170,7 @@ func TestCutIsOneMoment(t *testing.T) {
 	for range 15 {
 		change()
 		at, then := tree, map[uint64]uint64{}
-		for i, w := range want {
-			then[i] = w
-		}
+		maps.Copy(then, want)
 		checkpoint(m, c, change)
 		loaded, err := load(m, c)
 		if err != nil {
@@ -251,9 +250,7 @@ func TestSharedTreesStayApart(t *testing.T) {
 		set(0, rng.Uint64N(1<<21), 1+rng.Uint64N(9))
 	}
 	trees[1], want[1] = pg.ShareMain(trees[0], annex), map[uint64]uint64{}
-	for i, w := range want[0] {
-		want[1][i] = w
-	}
+	maps.Copy(want[1], want[0])
 	if pg.SharedPages() != 1 {
 		t.Fatalf("%d pages are shared, want the top", pg.SharedPages())
 	}

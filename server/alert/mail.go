@@ -78,8 +78,7 @@ func explainMail(ctx context.Context, err error) error {
 		return &failure{errors.New("the server offers no encryption (STARTTLS) on this port"),
 			"use smtps:// (port 465), or in a network that you trust smtp-plain://"}
 	}
-	var refused *mail.SendError
-	if errors.As(err, &refused) {
+	if _, ok := errors.AsType[*mail.SendError](err); ok {
 		text, _, _ := strings.Cut(err.Error(), ", affected message ID")
 		return &failure{errors.New(text),
 			"look at the addresses of the sender and the receivers, and at what the server says of them"}

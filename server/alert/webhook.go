@@ -60,9 +60,8 @@ func post(ctx context.Context, to *url.URL, body []byte, trust *tls.Config) (str
 	q.Header.Set("User-Agent", "twinsan")
 	a, err := client.Do(q)
 	if err != nil {
-		var shown *url.Error // it has the URL in its text, which is a secret
-		if errors.As(err, &shown) {
-			err = shown.Err
+		if shown, ok := errors.AsType[*url.Error](err); ok {
+			err = shown.Err // shown has the URL in its text, which is a secret
 		}
 		return "", err
 	}

@@ -19,14 +19,14 @@ func plan(nodes, servers string) (ns []*Node, ss []raft.Server) {
 	id := func(s string) replication.NodeID {
 		return replication.NodeID(strings.Index(letters, strings.ToLower(s)) + 1)
 	}
-	for _, s := range strings.Fields(nodes) {
+	for s := range strings.FieldsSeq(nodes) {
 		n := &Node{ID: id(s), Name: s, Role: RoleData, Addresses: Addresses{Sync: addr(id(s))}}
 		if s == "w" {
 			n.Role = RoleWitness
 		}
 		ns = append(ns, n)
 	}
-	for _, s := range strings.Fields(servers) {
+	for s := range strings.FieldsSeq(servers) {
 		suf := raft.Nonvoter
 		if s == strings.ToUpper(s) {
 			suf = raft.Voter

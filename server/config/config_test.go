@@ -102,8 +102,7 @@ func TestConfigErrorsNameTheLine(t *testing.T) {
 			if err == nil {
 				t.Fatal("accepted")
 			}
-			var ce *Error
-			if !errors.As(err, &ce) {
+			if _, ok := errors.AsType[*Error](err); !ok {
 				t.Fatalf("%T is no ConfigError: %v", err, err)
 			}
 			if !strings.HasPrefix(err.Error(), test.want) {
@@ -143,7 +142,7 @@ func TestPackagedConfig(t *testing.T) {
 	// With every commented key switched on the result is the same, but for the
 	// keys whose default depends on others.
 	var on []string
-	for _, line := range strings.Split(string(text), "\n") {
+	for line := range strings.SplitSeq(string(text), "\n") {
 		if rest, ok := strings.CutPrefix(line, "# "); ok {
 			if key, _, ok := strings.Cut(rest, " = "); ok && !strings.Contains(key, " ") {
 				line = rest
@@ -162,8 +161,7 @@ func TestPackagedConfig(t *testing.T) {
 	have := strings.Join(on, "\n")
 	var walk func(reflect.Type)
 	walk = func(v reflect.Type) {
-		for i := range v.NumField() {
-			f := v.Field(i)
+		for f := range v.Fields() {
 			name, _, _ := strings.Cut(f.Tag.Get("toml"), ",")
 			if f.Type.Kind() == reflect.Struct {
 				if !strings.Contains(have, "["+name+"]") {

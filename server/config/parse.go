@@ -73,8 +73,7 @@ func Parse(path string, text []byte) (*Config, error) {
 }
 
 func decodeError(path string, text []byte, err error) error {
-	var missing *toml.StrictMissingError
-	if errors.As(err, &missing) {
+	if missing, ok := errors.AsType[*toml.StrictMissingError](err); ok {
 		var all []error
 		for _, e := range missing.Errors {
 			line, _ := e.Position()
@@ -83,8 +82,7 @@ func decodeError(path string, text []byte, err error) error {
 		}
 		return errors.Join(all...)
 	}
-	var decode *toml.DecodeError
-	if errors.As(err, &decode) {
+	if decode, ok := errors.AsType[*toml.DecodeError](err); ok {
 		line, _ := decode.Position()
 		return &Error{Path: path, Line: line, Key: strings.Join(decode.Key(), "."),
 			Text: strings.TrimPrefix(decode.Error(), "toml: ") + lookalike(text, line)}

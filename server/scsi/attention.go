@@ -1,6 +1,10 @@
 package scsi
 
-import "github.com/twinsan/twinsan/server/scsi/cdb"
+import (
+	"slices"
+
+	"github.com/twinsan/twinsan/server/scsi/cdb"
+)
 
 // maxAttentions bounds a unit attention queue. When it overflows, one POWER ON replaces all: the
 // initiator then looks at everything again.
@@ -38,10 +42,8 @@ func (a attention) sense() cdb.Sense {
 func (i *itlNexus) raise(a attention) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	for _, b := range i.attentions {
-		if a == b {
-			return
-		}
+	if slices.Contains(i.attentions, a) {
+		return
 	}
 	switch {
 	case a.asc == attentionPowerOn.asc:

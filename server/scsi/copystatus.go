@@ -74,8 +74,7 @@ func (r *copyResult) setSegment(sense *cdb.Sense, segment int, side copySide, ca
 
 // setError makes the answer to a volume's error the result.
 func (r *copyResult) setError(err error) {
-	var refused *refusal
-	if errors.As(err, &refused) {
+	if refused, ok := errors.AsType[*refusal](err); ok {
 		r.setSense(&refused.sense)
 		return
 	}

@@ -169,8 +169,7 @@ func (t *Task) checkedEdit(edit func(now *luState) (*luState, error)) func(now *
 }
 
 func (s *Server) concludeChange(t *Task, err error) {
-	var r *refusal
-	if errors.As(err, &r) {
+	if r, ok := errors.AsType[*refusal](err); ok {
 		t.check(&r.sense)
 		s.finish(t)
 		return

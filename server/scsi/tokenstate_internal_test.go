@@ -72,8 +72,7 @@ func TestReserveToken(t *testing.T) {
 			r := &tokenRecord{id: id, status: tokenReady, shift: 9, ranges: sources}
 			next, err := st.reserveToken(r, sources)
 			if err != nil {
-				var refused *refusal
-				if !errors.As(err, &refused) {
+				if _, ok := errors.AsType[*refusal](err); !ok {
 					t.Fatal(err)
 				}
 			} else {

@@ -76,7 +76,7 @@ func execute(command []string, out io.Writer) (*report, int, error) {
 	c.Stderr = c.Stdout
 	err := c.Run()
 	r.end()
-	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) {
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		return r, max(exit.ExitCode(), 1), nil // -1: ended by a signal
 	}
 	return r, 0, err

@@ -106,7 +106,7 @@ func (b *bench) absences(ctx context.Context, load writers) (string, error) {
 		"| away | hosts | missed MiB | portals open after | in sync after | writes/s before | "+
 		"writes/s meanwhile | status said, of the time left |\n|--:|---|--:|--:|--:|--:|--:|--:|\n",
 		len(load.luns), load.mib, len(load.luns)*max(load.sessions, 1)*load.depth)
-	for _, away := range strings.Split(b.away, ",") {
+	for away := range strings.SplitSeq(b.away, ",") {
 		d, err := time.ParseDuration(away)
 		if err != nil {
 			return "", err

@@ -488,8 +488,7 @@ func TestCommandLine(t *testing.T) {
 			}
 			out, err := r.c.CLI(r.ctx, args...)
 			code := 0
-			var exit *lab.ExitError
-			if errors.As(err, &exit) {
+			if exit, ok := errors.AsType[*lab.ExitError](err); ok {
 				code = exit.Code
 			} else if err != nil {
 				t.Fatal(err)

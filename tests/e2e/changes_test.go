@@ -42,7 +42,7 @@ func (e *estate) name(of string) string {
 	return fmt.Sprintf("%s-%d", of, e.names)
 }
 
-func pick[T any](e *estate, from []T) T { return from[e.rand.IntN(len(from))] }
+func (e *estate) pick[T any](from []T) T { return from[e.rand.IntN(len(from))] }
 
 // paths are those through all nodes: copies move from node to node.
 func (e *estate) paths(u *unit) []string {
@@ -65,7 +65,7 @@ func (e *estate) path(u *unit) (url string) {
 		if len(up) == 0 {
 			return fmt.Errorf("volume %s is %s, owned by %s", v.Name, v.State, v.Owner)
 		}
-		url = e.c.URL(pick(e, up), u.lun)
+		url = e.c.URL(e.pick(up), u.lun)
 		return nil
 	}), "a path to %s", u.name)
 	return url
@@ -135,8 +135,7 @@ func (e *estate) try(args ...string) outcome {
 		if err != nil {
 			result, said = unknown, err.Error()
 		}
-		var exit *lab.ExitError
-		if errors.As(err, &exit) {
+		if exit, ok := errors.AsType[*lab.ExitError](err); ok {
 			said = fmt.Sprintf("exit code %d: %s", exit.Code, strings.ReplaceAll(strings.TrimSpace(exit.Stderr), "\n",
 				" | "))
 			switch exit.Code {
@@ -168,7 +167,7 @@ func (e *estate) did(args ...string) bool {
 
 // victim returns a node whose loss leaves each volume a good copy, "" if there is none now.
 func (e *estate) victim() string {
-	name := pick(e, e.c.Nodes).Name
+	name := e.pick(e.c.Nodes).Name
 	s, err := e.c.Status(e.ctx)
 	if e.down != "" || err != nil {
 		return ""
@@ -265,7 +264,7 @@ var changes = []change{
 		if len(u.snaps) == 0 {
 			return false
 		}
-		name := pick(e, slices.Sorted(maps.Keys(u.snaps)))
+		name := e.pick(slices.Sorted(maps.Keys(u.snaps)))
 		if e.try("snapshot", "delete", u.name+"@"+name, "--yes") != refused {
 			delete(u.snaps, name)
 		}
@@ -275,7 +274,7 @@ var changes = []change{
 		if len(u.snaps) == 0 || len(e.units) >= 6 {
 			return false
 		}
-		name := pick(e, slices.Sorted(maps.Keys(u.snaps)))
+		name := e.pick(slices.Sorted(maps.Keys(u.snaps)))
 		c := &unit{name: e.name("c"), snaps: map[string]*verified{}}
 		if e.try("volume", "clone", u.name+"@"+name, c.name, "--any-host") == done {
 			if held := u.snaps[name]; held != nil {
@@ -293,7 +292,7 @@ var changes = []change{
 			return false
 		}
 		e.stop(u)
-		name := pick(e, slices.Sorted(maps.Keys(u.snaps)))
+		name := e.pick(slices.Sorted(maps.Keys(u.snaps)))
 		switch e.try("volume", "rollback", u.name, "--snapshot", name, "--in-use", "--yes") {
 		case refused:
 			return true
@@ -315,20 +314,20 @@ var changes = []change{
 	}},
 	{"owner", 2, func(e *estate, u *unit) bool {
 		with, _ := e.copies(u)
-		return len(with) > 0 && e.did("volume", "move", u.name, "--to", pick(e, with))
+		return len(with) > 0 && e.did("volume", "move", u.name, "--to", e.pick(with))
 	}},
 	{"replica add", 2, func(e *estate, u *unit) bool {
 		_, without := e.copies(u)
-		return len(without) > 0 && e.did("volume", "replica", "add", u.name, pick(e, without))
+		return len(without) > 0 && e.did("volume", "replica", "add", u.name, e.pick(without))
 	}},
 	{"replica remove", 2, func(e *estate, u *unit) bool {
 		with, _ := e.copies(u)
-		return len(with) > 0 && e.did("volume", "replica", "remove", u.name, pick(e, with), "--yes")
+		return len(with) > 0 && e.did("volume", "replica", "remove", u.name, e.pick(with), "--yes")
 	}},
 	{"replica move", 3, func(e *estate, u *unit) bool {
 		with, without := e.copies(u)
-		return len(with) > 0 && len(without) > 0 && e.did("volume", "replica", "move", u.name, pick(e, with),
-			pick(e, without))
+		return len(with) > 0 && len(without) > 0 && e.did("volume", "replica", "move", u.name, e.pick(with),
+			e.pick(without))
 	}},
 	{"kill", 5, func(e *estate, _ *unit) bool {
 		name := e.victim()
@@ -372,7 +371,7 @@ var changes = []change{
 		if e.down != "" {
 			return false
 		}
-		n, length := pick(e, e.c.Nodes).Name, time.Duration(e.rand.IntN(8000))*time.Millisecond
+		n, length := e.pick(e.c.Nodes).Name, time.Duration(e.rand.IntN(8000))*time.Millisecond
 		e.Logf("freeze %s for %s", n, length)
 		e.demo("pause", n)
 		time.Sleep(length)
@@ -380,17 +379,17 @@ var changes = []change{
 		return true
 	}},
 	{"scrub", 1, func(e *estate, _ *unit) bool {
-		return e.did("scrub", "start", pick(e, e.c.Nodes).Name, "--full-speed")
+		return e.did("scrub", "start", e.pick(e.c.Nodes).Name, "--full-speed")
 	}},
 	{"maintenance", 2, func(e *estate, _ *unit) bool {
-		n := pick(e, e.c.Nodes).Name
+		n := e.pick(e.c.Nodes).Name
 		if e.try("node", "maintenance", n, "enter", "--limit", "20s") != refused {
 			e.away[n] = true
 		}
 		return true
 	}},
 	{"evacuate", 1, func(e *estate, _ *unit) bool {
-		n := pick(e, e.c.Nodes).Name
+		n := e.pick(e.c.Nodes).Name
 		if e.try("node", "evacuate", n) != refused {
 			e.away[n] = true
 		}
@@ -404,7 +403,7 @@ var changes = []change{
 		return true
 	}},
 	{"device", 2, func(e *estate, _ *unit) bool {
-		n := pick(e, e.c.Nodes)
+		n := e.pick(e.c.Nodes)
 		list, err := e.devices(n.Name)
 		if err != nil || len(list) == 0 {
 			return false
@@ -417,7 +416,7 @@ var changes = []change{
 		case len(list) < 3:
 			e.try("device", "add", n.Name, fresh, "--size", "2G")
 		default:
-			e.try("device", "drain", n.Name, pick(e, list).Path, "--no-wait")
+			e.try("device", "drain", n.Name, e.pick(list).Path, "--no-wait")
 		}
 		return true
 	}},
@@ -515,7 +514,7 @@ func TestChanges(t *testing.T) {
 		if !slices.Contains([]string{"kill", "kill all", "power cut", "start"}, changes[c].name) {
 			struck = e.strike()
 		}
-		ok := changes[c].do(e, pick(e, e.units))
+		ok := changes[c].do(e, e.pick(e.units))
 		struck()
 		if !ok {
 			n--

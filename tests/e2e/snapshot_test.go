@@ -122,7 +122,7 @@ func TestSnapshot(t *testing.T) {
 		victim := r.volume(names[round%2]).Owner
 		killed := r.killBeside(victim)
 		taken := 0
-		for i := 0; i < 4; i++ {
+		for i := range 4 {
 			if err := take(fmt.Sprintf("kill-%d-%d", round, i)); err != nil {
 				t.Logf("while node %s dies: %v", victim, err)
 				r.must(r.c.Reload(), "demo.json") // the next command asks a node that runs

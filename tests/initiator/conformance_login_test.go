@@ -280,8 +280,7 @@ func TestTSIH_RFC7143_6_3_4(t *testing.T) {
 		cfg := l.cfg
 		change(&cfg)
 		c, err := initiator.Dial(wait(t), cfg)
-		var refused *initiator.LoginError
-		if errors.As(err, &refused) {
+		if refused, ok := errors.AsType[*initiator.LoginError](err); ok {
 			return fmt.Sprintf("%02x%02x", refused.Class, refused.Detail)
 		}
 		if err != nil {

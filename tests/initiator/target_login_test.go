@@ -104,12 +104,12 @@ func TestCHAP_RFC7143_12_1_3(t *testing.T) {
 			c.Algorithms = []int{99, initiator.CHAPSHA256}
 		}, true},
 		{"SHA3-256", func(c *initiator.CHAP) { c.Algorithms = []int{initiator.CHAPSHA3256} }, true},
-		{"SHA-1 alone", func(c *initiator.CHAP) { c.Offer = ptr("6") }, false},
-		{"the first that is known", func(c *initiator.CHAP) { c.Offer = ptr("6,8,5") }, true},
-		{"hexadecimal list", func(c *initiator.CHAP) { c.Offer = ptr("0x7") }, true},
-		{"empty list", func(c *initiator.CHAP) { c.Offer = ptr("") }, false},
-		{"list cut off", func(c *initiator.CHAP) { c.Offer = ptr(",5") }, false},
-		{"begins like 5", func(c *initiator.CHAP) { c.Offer = ptr("5x") }, false},
+		{"SHA-1 alone", func(c *initiator.CHAP) { c.Offer = new("6") }, false},
+		{"the first that is known", func(c *initiator.CHAP) { c.Offer = new("6,8,5") }, true},
+		{"hexadecimal list", func(c *initiator.CHAP) { c.Offer = new("0x7") }, true},
+		{"empty list", func(c *initiator.CHAP) { c.Offer = new("") }, false},
+		{"list cut off", func(c *initiator.CHAP) { c.Offer = new(",5") }, false},
+		{"begins like 5", func(c *initiator.CHAP) { c.Offer = new("5x") }, false},
 		{"no prefix", func(c *initiator.CHAP) { c.RawResponse = "00112233445566778899aabbccddeeff" }, false},
 		{"no digits", func(c *initiator.CHAP) { c.RawResponse = "0x" }, false},
 		{"not hexadecimal", func(c *initiator.CHAP) { c.RawResponse = "0xzz" }, false},
@@ -166,8 +166,6 @@ func TestCHAPNames_RFC7143_12_1_3(t *testing.T) {
 		}
 	}
 }
-
-func ptr[T any](v T) *T { return &v }
 
 // TestDiscoveredPortals_RFC7143_C (RFC 7143 appendix C).
 func TestDiscoveredPortals_RFC7143_C(t *testing.T) {

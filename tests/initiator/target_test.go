@@ -320,7 +320,7 @@ func TestBrokenPDUs_RFC7143_7(t *testing.T) {
 			}
 			if err := conn.Done(wait(t)); errors.Is(err, context.DeadlineExceeded) {
 				t.Error("the connection stays open")
-			} else if v := (*initiator.Violation)(nil); errors.As(err, &v) {
+			} else if _, ok := errors.AsType[*initiator.Violation](err); ok {
 				t.Error(err)
 			}
 			mustWork(t, bystander)

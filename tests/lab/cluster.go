@@ -103,8 +103,7 @@ func run(c *exec.Cmd) ([]byte, error) {
 	// A child of the command that outlives it must not delay us by its copy of the pipe.
 	c.WaitDelay = 5 * time.Second
 	err := c.Run()
-	var exit *exec.ExitError
-	if errors.As(err, &exit) {
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		return out.Bytes(), &ExitError{strings.Join(c.Args, " "), exit.ExitCode(), out.String(), errs.String()}
 	}
 	if errors.Is(err, exec.ErrWaitDelay) {

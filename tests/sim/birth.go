@@ -114,7 +114,7 @@ func (w *world) unchanged() {
 		if v == nil {
 			continue // compare has reported it
 		}
-		for no := vol.BlockNo(0); no < volumeBlocks; no++ {
+		for no := range vol.BlockNo(volumeBlocks) {
 			var fp dedup.Fingerprint
 			if c := v.at[no]; c != nil {
 				fp = c.fp

@@ -3,6 +3,7 @@ package sim
 import (
 	"bytes"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -112,9 +113,7 @@ func (d *disk) clone() *disk {
 			y.refs++
 			w.at[no] = y
 		}
-		for k, s := range v.versions {
-			w.versions[k] = s
-		}
+		maps.Copy(w.versions, v.versions)
 		return w
 	}
 	for id, v := range d.volumes {

@@ -156,7 +156,7 @@ func (w *world) compare() {
 			if !bytes.Equal(a.meta.State, b.meta.State) {
 				w.fail("I7: volume %d: the ordered state of nodes %d and %d differs", rec.Volume, rec.Owner, id)
 			}
-			for no := vol.BlockNo(0); no < volumeBlocks; no++ {
+			for no := range vol.BlockNo(volumeBlocks) {
 				x, y := a.at[no], b.at[no]
 				if (x == nil) != (y == nil) || x != nil && x.fp != y.fp {
 					w.fail("I7: volume %d block %d differs between nodes %d and %d", rec.Volume, no, rec.Owner, id)

@@ -359,7 +359,7 @@ func readTable(t *testing.T) map[string]killer {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, line := range strings.Split(string(b), "\n") {
+	for line := range strings.SplitSeq(string(b), "\n") {
 		f := strings.Fields(line)
 		switch {
 		case len(f) == 0 || f[0] == "#" || f[1] == "argued":

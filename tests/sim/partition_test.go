@@ -186,7 +186,7 @@ func TestPartitions(t *testing.T) {
 		t.Fatal(err)
 	}
 	golden := map[string]string{}
-	for _, line := range strings.Split(string(want), "\n") {
+	for line := range strings.SplitSeq(string(want), "\n") {
 		if cells := strings.Split(line, " | "); len(cells) > 3 && !strings.HasPrefix(line, "#") {
 			golden[strings.Join(cells[:3], " | ")] = strings.Join(cells[3:], " | ")
 		}

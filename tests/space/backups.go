@@ -46,7 +46,7 @@ func backups(args []string) error {
 		"| next backup | processor time | memory |")
 	fmt.Println("| ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: |")
 	var rates strings.Builder
-	for _, text := range strings.Fields(*images) {
+	for text := range strings.FieldsSeq(*images) {
 		size, trees, _ := strings.Cut(text, "=")
 		gib, err := strconv.Atoi(size)
 		if err != nil || trees == "" {

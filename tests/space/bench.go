@@ -58,7 +58,7 @@ func bench(args []string) error {
 	out := f.String("out", "bin/space/results.json", "where the numbers are saved")
 	_ = f.Parse(args)
 	var all []result
-	for _, s := range strings.Split(*fills, ",") {
+	for s := range strings.SplitSeq(*fills, ",") {
 		percent, err := strconv.Atoi(s)
 		if err != nil {
 			return err

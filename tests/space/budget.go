@@ -37,7 +37,7 @@ func budgeted(args []string) error {
 	fmt.Println("| RAM for metadata | duplicates found | blocks/s in order | hot: overwrites/s (pages read, written) " +
 		"| lookups/s (pages read) | all alike: overwrites/s (pages read, written) | lookups/s (pages read) |")
 	fmt.Println("| ---: | ---: | ---: | ---: | ---: | ---: | ---: |")
-	for _, s := range strings.Split(*parts, ",") {
+	for s := range strings.SplitSeq(*parts, ",") {
 		part, err := strconv.ParseInt(s, 10, 64)
 		if err != nil {
 			return err

@@ -41,7 +41,7 @@ func writes(args []string) error {
 	fmt.Println("| GiB | CPU, us | pages read | blocks | log records | identities | maps | directory, patches, root " +
 		"| parity | moved | all bytes | replayed | start, s | its CPU, s |")
 	fmt.Println("|" + strings.Repeat(" ---: |", 14))
-	for _, size := range strings.Split(*sizes, ",") {
+	for size := range strings.SplitSeq(*sizes, ",") {
 		gib, err := strconv.ParseInt(size, 10, 64)
 		if err != nil {
 			return err

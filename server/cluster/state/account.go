@@ -43,13 +43,13 @@ type Account struct {
 
 func (a *Account) walk(c *codec) {
 	c.flag(&a.Token)
-	text(c, &a.Name)
-	u8(c, &a.Role)
-	text(c, &a.Secret)
+	c.text(&a.Name)
+	c.u8(&a.Role)
+	c.text(&a.Secret)
 	c.time(&a.Created)
 	c.time(&a.Changed)
 	c.time(&a.Expires)
-	text(c, &a.By)
+	c.text(&a.By)
 }
 
 // Label names the account in messages.

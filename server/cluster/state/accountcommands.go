@@ -74,7 +74,7 @@ type RemoveAccount struct {
 func (*RemoveAccount) Kind() kind { return kindRemoveAccount }
 func (x *RemoveAccount) walk(c *codec) {
 	c.flag(&x.Token)
-	text(c, &x.Name)
+	c.text(&x.Name)
 }
 
 func (x *RemoveAccount) apply(e *edit) Result {
@@ -97,7 +97,7 @@ type AdmitAdministrator struct {
 
 func (*AdmitAdministrator) Kind() kind { return kindAdmitAdministrator }
 func (x *AdmitAdministrator) walk(c *codec) {
-	text(c, &x.Name)
+	c.text(&x.Name)
 	c.raw(x.KeyPrint[:])
 	c.time(&x.Expires)
 }
@@ -123,7 +123,7 @@ func (x *AdmitAdministrator) apply(e *edit) Result {
 type RemoveAdministrator struct{ Name string }
 
 func (*RemoveAdministrator) Kind() kind      { return kindRemoveAdministrator }
-func (x *RemoveAdministrator) walk(c *codec) { text(c, &x.Name) }
+func (x *RemoveAdministrator) walk(c *codec) { c.text(&x.Name) }
 
 func (x *RemoveAdministrator) apply(e *edit) Result {
 	a := &e.s.Administrators

@@ -25,11 +25,11 @@ type Administrator struct {
 }
 
 func (a *Administrator) walk(c *codec) {
-	text(c, &a.Name)
+	c.text(&a.Name)
 	c.raw(a.KeyPrint[:])
 	c.time(&a.Issued)
 	c.time(&a.Expires)
-	text(c, &a.By)
+	c.text(&a.By)
 }
 
 // withdrawal refuses the unlisted certificates of a name.
@@ -50,9 +50,9 @@ type administrators struct {
 }
 
 func (a *administrators) walk(c *codec) {
-	list(c, &a.Admitted, func(c *codec, x *Administrator) { x.walk(c) })
-	list(c, &a.Withdrawn, func(c *codec, x *withdrawal) {
-		text(c, &x.Name)
+	c.list(&a.Admitted, func(c *codec, x *Administrator) { x.walk(c) })
+	c.list(&a.Withdrawn, func(c *codec, x *withdrawal) {
+		c.text(&x.Name)
 		c.time(&x.Until)
 	})
 	c.time(&a.UnlistedUntil)

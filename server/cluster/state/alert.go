@@ -67,21 +67,21 @@ type AlertReceiver struct {
 }
 
 func (r *AlertReceiver) walk(c *codec) {
-	text(c, &r.Name)
-	u8(c, &r.Kind)
-	text(c, &r.Server)
-	text(c, &r.From)
-	list(c, &r.To, text[string])
-	text(c, &r.User)
-	blob(c, &r.Secret)
-	blob(c, &r.CA)
-	u8(c, &r.Least)
-	u16(c, &r.QuietFrom)
-	u16(c, &r.QuietTo)
+	c.text(&r.Name)
+	c.u8(&r.Kind)
+	c.text(&r.Server)
+	c.text(&r.From)
+	c.list(&r.To, (*codec).text)
+	c.text(&r.User)
+	c.blob(&r.Secret)
+	c.blob(&r.CA)
+	c.u8(&r.Least)
+	c.u16(&r.QuietFrom)
+	c.u16(&r.QuietTo)
 	c.time(&r.Created)
-	text(c, &r.By)
-	list(c, &r.Told, func(c *codec, t *ToldAlert) { t.walk(c) })
-	text(c, &r.Trouble)
+	c.text(&r.By)
+	c.list(&r.Told, func(c *codec, t *ToldAlert) { t.walk(c) })
+	c.text(&r.Trouble)
 	c.time(&r.TroubleSince)
 }
 
@@ -89,8 +89,8 @@ func (r *AlertReceiver) walk(c *codec) {
 type AlertKey struct{ Code, About string }
 
 func (k *AlertKey) walk(c *codec) {
-	text(c, &k.Code)
-	text(c, &k.About)
+	c.text(&k.Code)
+	c.text(&k.About)
 }
 
 // ToldAlert is a condition whose end a receiver was not told yet.
@@ -104,8 +104,8 @@ type ToldAlert struct {
 
 func (t *ToldAlert) walk(c *codec) {
 	t.AlertKey.walk(c)
-	u8(c, &t.Severity)
-	text(c, &t.Cause)
+	c.u8(&t.Severity)
+	c.text(&t.Cause)
 	c.time(&t.Begun)
 	c.time(&t.Last)
 }

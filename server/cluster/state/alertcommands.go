@@ -85,7 +85,7 @@ func (x *SetAlertReceiver) apply(e *edit) Result {
 type RemoveAlertReceiver struct{ Name string }
 
 func (*RemoveAlertReceiver) Kind() kind      { return kindRemoveAlertReceiver }
-func (x *RemoveAlertReceiver) walk(c *codec) { text(c, &x.Name) }
+func (x *RemoveAlertReceiver) walk(c *codec) { c.text(&x.Name) }
 
 func (x *RemoveAlertReceiver) apply(e *edit) Result {
 	if e.s.AlertReceiver(x.Name) == nil {
@@ -101,11 +101,11 @@ type ReportAlerts struct{ AlertReport }
 
 func (*ReportAlerts) Kind() kind { return kindReportAlerts }
 func (x *ReportAlerts) walk(c *codec) {
-	text(c, &x.Receiver)
+	c.text(&x.Receiver)
 	c.time(&x.Created)
-	list(c, &x.Told, func(c *codec, t *ToldAlert) { t.walk(c) })
-	list(c, &x.Over, func(c *codec, k *AlertKey) { k.walk(c) })
-	text(c, &x.Trouble)
+	c.list(&x.Told, func(c *codec, t *ToldAlert) { t.walk(c) })
+	c.list(&x.Over, func(c *codec, k *AlertKey) { k.walk(c) })
+	c.text(&x.Trouble)
 }
 
 func (x *ReportAlerts) apply(e *edit) Result {

@@ -86,8 +86,8 @@ type OpenRestored struct {
 
 func (*OpenRestored) Kind() kind { return kindOpenRestored }
 func (x *OpenRestored) walk(c *codec) {
-	u64(c, &x.Job)
-	u64(c, &x.Beat)
+	c.u64(&x.Job)
+	c.u64(&x.Beat)
 }
 
 func (x *OpenRestored) apply(e *edit) Result {

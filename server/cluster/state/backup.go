@@ -39,18 +39,18 @@ type BackupTarget struct {
 }
 
 func (t *BackupTarget) walk(c *codec) {
-	text(c, &t.Name)
-	text(c, &t.Directory)
-	text(c, &t.Endpoint)
-	text(c, &t.Region)
-	text(c, &t.Bucket)
-	text(c, &t.Prefix)
-	text(c, &t.AccessKey)
-	blob(c, &t.CA)
-	blob(c, &t.Secret)
+	c.text(&t.Name)
+	c.text(&t.Directory)
+	c.text(&t.Endpoint)
+	c.text(&t.Region)
+	c.text(&t.Bucket)
+	c.text(&t.Prefix)
+	c.text(&t.AccessKey)
+	c.blob(&t.CA)
+	c.blob(&t.Secret)
 	c.time(&t.Created)
-	text(c, &t.By)
-	text(c, &t.Trouble)
+	c.text(&t.By)
+	c.text(&t.Trouble)
 	c.time(&t.Since)
 }
 
@@ -72,10 +72,10 @@ type BackupSchedule struct {
 type BackupKeep struct{ Hourly, Daily, Weekly, Monthly uint32 }
 
 func (s *BackupSchedule) walk(c *codec) {
-	text(c, &s.Target)
-	list(c, &s.Volumes, u64[vol.ID])
+	c.text(&s.Target)
+	c.list(&s.Volumes, (*codec).u64)
 	seconds := uint64(s.Every / time.Second)
-	u64(c, &seconds)
+	c.u64(&seconds)
 	if c.decoding {
 		if seconds > uint64(MaxScheduleEvery/time.Second) {
 			c.fail("schedule of backups")
@@ -83,13 +83,13 @@ func (s *BackupSchedule) walk(c *codec) {
 		}
 		s.Every = time.Duration(seconds) * time.Second
 	}
-	u32(c, &s.Keep.Hourly)
-	u32(c, &s.Keep.Daily)
-	u32(c, &s.Keep.Weekly)
-	u32(c, &s.Keep.Monthly)
+	c.u32(&s.Keep.Hourly)
+	c.u32(&s.Keep.Daily)
+	c.u32(&s.Keep.Weekly)
+	c.u32(&s.Keep.Monthly)
 	c.time(&s.Created)
 	c.time(&s.Last)
-	text(c, &s.Trouble)
+	c.text(&s.Trouble)
 	c.time(&s.Since)
 }
 
@@ -116,13 +116,13 @@ type SavedVolume struct {
 }
 
 func (v *SavedVolume) walk(c *codec) {
-	text(c, &v.Target)
-	u64(c, &v.Volume)
-	text(c, &v.Backup)
-	u64(c, &v.Snapshot)
+	c.text(&v.Target)
+	c.u64(&v.Volume)
+	c.text(&v.Backup)
+	c.u64(&v.Snapshot)
 	c.time(&v.Taken)
 	c.time(&v.Ended)
-	u64(c, &v.New)
+	c.u64(&v.New)
 }
 
 // BackupJob is a backup that is being made, or restored. One node at a time works on it:
@@ -153,24 +153,24 @@ type BackupJob struct {
 type BackupProgress struct{ Done, Total, Moved, Rate uint64 }
 
 func (p *BackupProgress) walk(c *codec) {
-	u64(c, &p.Done)
-	u64(c, &p.Total)
-	u64(c, &p.Moved)
-	u64(c, &p.Rate)
+	c.u64(&p.Done)
+	c.u64(&p.Total)
+	c.u64(&p.Moved)
+	c.u64(&p.Rate)
 }
 
 func (j *BackupJob) walk(c *codec) {
-	u64(c, &j.ID)
-	text(c, &j.Target)
-	u64(c, &j.Volume)
-	u64(c, &j.Snapshot)
-	text(c, &j.Backup)
+	c.u64(&j.ID)
+	c.text(&j.Target)
+	c.u64(&j.Volume)
+	c.u64(&j.Snapshot)
+	c.text(&j.Backup)
 	c.flag(&j.SkipLost)
-	u32(c, &j.Node)
-	u64(c, &j.Beat)
+	c.u32(&j.Node)
+	c.u64(&j.Beat)
 	j.BackupProgress.walk(c)
-	u32(c, &j.Failures)
-	text(c, &j.Trouble)
+	c.u32(&j.Failures)
+	c.text(&j.Trouble)
 	c.time(&j.Since)
 	c.time(&j.Retry)
 }
@@ -186,10 +186,10 @@ type backups struct {
 
 func (b *backups) walk(c *codec) {
 	if c.version >= 11 {
-		pointers(c, &b.BackupTargets)
-		pointers(c, &b.BackupSchedules)
-		pointers(c, &b.SavedVolumes)
-		pointers(c, &b.BackupJobs)
+		c.pointers(&b.BackupTargets)
+		c.pointers(&b.BackupSchedules)
+		c.pointers(&b.SavedVolumes)
+		c.pointers(&b.BackupJobs)
 	}
 }
 

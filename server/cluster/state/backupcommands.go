@@ -63,8 +63,8 @@ type CheckedBackupTarget struct{ Name, Trouble string }
 
 func (*CheckedBackupTarget) Kind() kind { return kindCheckedBackupTarget }
 func (x *CheckedBackupTarget) walk(c *codec) {
-	text(c, &x.Name)
-	text(c, &x.Trouble)
+	c.text(&x.Name)
+	c.text(&x.Trouble)
 }
 
 func (x *CheckedBackupTarget) apply(e *edit) Result {
@@ -87,7 +87,7 @@ func (x *CheckedBackupTarget) apply(e *edit) Result {
 type RemoveBackupTarget struct{ Name string }
 
 func (*RemoveBackupTarget) Kind() kind      { return kindRemoveBackupTarget }
-func (x *RemoveBackupTarget) walk(c *codec) { text(c, &x.Name) }
+func (x *RemoveBackupTarget) walk(c *codec) { c.text(&x.Name) }
 
 func (x *RemoveBackupTarget) apply(e *edit) Result {
 	if e.s.BackupTarget(x.Name) == nil {
@@ -178,9 +178,9 @@ type BackupScheduleTrouble struct {
 
 func (*BackupScheduleTrouble) Kind() kind { return kindBackupScheduleTrouble }
 func (x *BackupScheduleTrouble) walk(c *codec) {
-	text(c, &x.Target)
-	u64(c, &x.Volume)
-	text(c, &x.Trouble)
+	c.text(&x.Target)
+	c.u64(&x.Volume)
+	c.text(&x.Trouble)
 }
 
 func (x *BackupScheduleTrouble) apply(e *edit) Result {
@@ -230,8 +230,8 @@ type BeginBackups struct {
 
 func (*BeginBackups) Kind() kind { return kindBeginBackups }
 func (x *BeginBackups) walk(c *codec) {
-	text(c, &x.Target)
-	u64(c, &x.Group)
+	c.text(&x.Target)
+	c.u64(&x.Group)
 	c.flag(&x.Scheduled)
 }
 
@@ -280,9 +280,9 @@ type BeginRestore struct {
 
 func (*BeginRestore) Kind() kind { return kindBeginRestore }
 func (x *BeginRestore) walk(c *codec) {
-	text(c, &x.Target)
-	text(c, &x.Backup)
-	u64(c, &x.Volume)
+	c.text(&x.Target)
+	c.text(&x.Backup)
+	c.u64(&x.Volume)
 	c.flag(&x.SkipLost)
 }
 
@@ -338,9 +338,9 @@ type WorkOnBackup struct {
 
 func (*WorkOnBackup) Kind() kind { return kindWorkOnBackup }
 func (x *WorkOnBackup) walk(c *codec) {
-	u64(c, &x.Job)
-	u32(c, &x.Node)
-	u64(c, &x.Beat)
+	c.u64(&x.Job)
+	c.u32(&x.Node)
+	c.u64(&x.Beat)
 	x.Progress.walk(c)
 }
 
@@ -400,13 +400,13 @@ type EndBackupJob struct {
 
 func (*EndBackupJob) Kind() kind { return kindEndBackupJob }
 func (x *EndBackupJob) walk(c *codec) {
-	u64(c, &x.Job)
-	u64(c, &x.Beat)
-	text(c, &x.Failure)
+	c.u64(&x.Job)
+	c.u64(&x.Beat)
+	c.text(&x.Failure)
 	c.time(&x.Retry)
-	text(c, &x.Backup)
-	u64(c, &x.New)
-	text(c, &x.Lost)
+	c.text(&x.Backup)
+	c.u64(&x.New)
+	c.text(&x.Lost)
 }
 
 func (x *EndBackupJob) apply(e *edit) Result {

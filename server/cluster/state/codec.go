@@ -96,7 +96,7 @@ func (c *codec) flag(v *bool) {
 	if *v {
 		b = 1
 	}
-	u8(c, &b)
+	c.u8(&b)
 	if b > 1 {
 		c.fail("flag")
 	}
@@ -111,7 +111,7 @@ func (c *codec) time(t *time.Time) {
 	if !c.decoding && !t.IsZero() {
 		n = uint64(t.UnixNano())
 	}
-	u64(c, &n)
+	c.u64(&n)
 	if c.decoding {
 		*t = time.Time{}
 		if n != 0 {
@@ -128,7 +128,7 @@ func (c *codec) length(n, limit int, what string) int {
 		c.fail(what + " too long")
 		return 0
 	}
-	u32(c, &v)
+	c.u32(&v)
 	if c.err != nil {
 		return 0
 	}
@@ -139,7 +139,7 @@ func (c *codec) length(n, limit int, what string) int {
 	return int(v)
 }
 
-func u8[T ~uint8](c *codec, v *T) {
+func (c *codec) u8[T ~uint8](v *T) {
 	if !c.decoding {
 		c.buf = append(c.buf, byte(*v))
 	} else if b := c.take(1); b != nil {
@@ -147,7 +147,7 @@ func u8[T ~uint8](c *codec, v *T) {
 	}
 }
 
-func u16[T ~uint16](c *codec, v *T) {
+func (c *codec) u16[T ~uint16](v *T) {
 	if !c.decoding {
 		c.buf = binary.BigEndian.AppendUint16(c.buf, uint16(*v))
 	} else if b := c.take(2); b != nil {
@@ -155,7 +155,7 @@ func u16[T ~uint16](c *codec, v *T) {
 	}
 }
 
-func u32[T ~uint32](c *codec, v *T) {
+func (c *codec) u32[T ~uint32](v *T) {
 	if !c.decoding {
 		c.buf = binary.BigEndian.AppendUint32(c.buf, uint32(*v))
 	} else if b := c.take(4); b != nil {
@@ -163,7 +163,7 @@ func u32[T ~uint32](c *codec, v *T) {
 	}
 }
 
-func u64[T ~uint64](c *codec, v *T) {
+func (c *codec) u64[T ~uint64](v *T) {
 	if !c.decoding {
 		c.buf = binary.BigEndian.AppendUint64(c.buf, uint64(*v))
 	} else if b := c.take(8); b != nil {
@@ -171,7 +171,7 @@ func u64[T ~uint64](c *codec, v *T) {
 	}
 }
 
-func text[T ~string](c *codec, v *T) {
+func (c *codec) text[T ~string](v *T) {
 	n := c.length(len(*v), MaxText, "text")
 	if c.err != nil {
 		return
@@ -183,7 +183,7 @@ func text[T ~string](c *codec, v *T) {
 	}
 }
 
-func blob[T ~[]byte](c *codec, v *T) {
+func (c *codec) blob[T ~[]byte](v *T) {
 	n := c.length(len(*v), maxBlob, "bytes")
 	if c.err != nil {
 		return
@@ -198,7 +198,7 @@ func blob[T ~[]byte](c *codec, v *T) {
 	}
 }
 
-func list[T any](c *codec, v *[]T, item func(*codec, *T)) {
+func (c *codec) list[T any](v *[]T, item func(*codec, *T)) {
 	n := c.length(len(*v), maxItems, "list")
 	if c.err != nil {
 		return
@@ -221,11 +221,11 @@ func list[T any](c *codec, v *[]T, item func(*codec, *T)) {
 type walker interface{ walk(*codec) }
 
 // pointers walks a list of pointers to T.
-func pointers[T any, P interface {
+func (c *codec) pointers[T any, P interface {
 	*T
 	walker
-}](c *codec, v *[]P) {
-	list(c, v, func(c *codec, p *P) {
+}](v *[]P) {
+	c.list(v, func(c *codec, p *P) {
 		if c.decoding {
 			*p = new(T)
 		}

@@ -89,9 +89,9 @@ type Envelope struct {
 func (v *Envelope) walk(c *codec) {
 	c.raw(v.Request[:])
 	c.time(&v.Now)
-	u32(c, &v.By)
+	c.u32(&v.By)
 	if c.version >= versionCaller {
-		text(c, &v.Caller)
+		c.text(&v.Caller)
 	}
 }
 
@@ -119,10 +119,10 @@ type Result struct {
 }
 
 func (r *Result) walk(c *codec) {
-	u8(c, &r.Code)
-	text(c, &r.Text)
-	u64(c, &r.ID)
-	u64(c, &r.Index)
+	c.u8(&r.Code)
+	c.text(&r.Text)
+	c.u64(&r.ID)
+	c.u64(&r.Index)
 	walkRecord(c, &r.Record)
 }
 

@@ -43,14 +43,14 @@ type Event struct {
 }
 
 func (e *Event) walk(c *codec) {
-	u64(c, &e.Number)
+	c.u64(&e.Number)
 	c.time(&e.Time)
-	u8(c, &e.Severity)
-	text(c, &e.Code)
-	text(c, &e.Text)
-	u32(c, &e.Node)
+	c.u8(&e.Severity)
+	c.text(&e.Code)
+	c.text(&e.Text)
+	c.u32(&e.Node)
 	if c.version >= versionCaller {
-		text(c, &e.Caller)
+		c.text(&e.Caller)
 	}
 }
 

@@ -26,8 +26,8 @@ type FillVolume struct {
 
 func (*FillVolume) Kind() kind { return kindFillVolume }
 func (x *FillVolume) walk(c *codec) {
-	u64(c, &x.Volume)
-	text(c, &x.Content)
+	c.u64(&x.Volume)
+	c.text(&x.Content)
 	c.flag(&x.Whole)
 }
 
@@ -101,7 +101,7 @@ type KeepSnapshots struct {
 
 func (*KeepSnapshots) Kind() kind { return kindKeepSnapshots }
 func (x *KeepSnapshots) walk(c *codec) {
-	list(c, &x.IDs, u64[vol.ID])
+	c.list(&x.IDs, (*codec).u64)
 	c.time(&x.Until)
 }
 

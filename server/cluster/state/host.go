@@ -21,12 +21,12 @@ type Host struct {
 }
 
 func (h *Host) walk(c *codec) {
-	text(c, &h.Name)
-	list(c, &h.Initiators, text[string])
-	text(c, &h.User)
-	blob(c, &h.Secret)
-	text(c, &h.MutualUser)
-	blob(c, &h.MutualSecret)
+	c.text(&h.Name)
+	c.list(&h.Initiators, (*codec).text)
+	c.text(&h.User)
+	c.blob(&h.Secret)
+	c.text(&h.MutualUser)
+	c.blob(&h.MutualSecret)
 	c.time(&h.Created)
 }
 
@@ -53,9 +53,9 @@ type Discovery struct {
 }
 
 func (d *Discovery) walk(c *codec) {
-	u8(c, &d.Mode)
-	text(c, &d.User)
-	blob(c, &d.Secret)
-	text(c, &d.MutualUser)
-	blob(c, &d.MutualSecret)
+	c.u8(&d.Mode)
+	c.text(&d.User)
+	c.blob(&d.Secret)
+	c.text(&d.MutualUser)
+	c.blob(&d.MutualSecret)
 }

@@ -64,15 +64,15 @@ type SetHost struct {
 
 func (*SetHost) Kind() kind { return kindSetHost }
 func (x *SetHost) walk(c *codec) {
-	text(c, &x.Name)
+	c.text(&x.Name)
 	c.flag(&x.Replace)
-	list(c, &x.Add, text[string])
-	list(c, &x.Remove, text[string])
+	c.list(&x.Add, (*codec).text)
+	c.list(&x.Remove, (*codec).text)
 	c.flag(&x.Auth)
-	text(c, &x.User)
-	blob(c, &x.Secret)
-	text(c, &x.MutualUser)
-	blob(c, &x.MutualSecret)
+	c.text(&x.User)
+	c.blob(&x.Secret)
+	c.text(&x.MutualUser)
+	c.blob(&x.MutualSecret)
 }
 
 func (x *SetHost) apply(e *edit) Result {
@@ -143,7 +143,7 @@ func (x *RemoveHost) apply(e *edit) Result {
 type RemoveHost struct{ Name string }
 
 func (*RemoveHost) Kind() kind      { return kindRemoveHost }
-func (x *RemoveHost) walk(c *codec) { text(c, &x.Name) }
+func (x *RemoveHost) walk(c *codec) { c.text(&x.Name) }
 
 func (x *SetVolumeHosts) apply(e *edit) Result {
 	v, r := e.volume(x.Volume)
@@ -178,8 +178,8 @@ type SetVolumeHosts struct {
 
 func (*SetVolumeHosts) Kind() kind { return kindVolumeHosts }
 func (x *SetVolumeHosts) walk(c *codec) {
-	u64(c, &x.Volume)
-	list(c, &x.Hosts, text[string])
+	c.u64(&x.Volume)
+	c.list(&x.Hosts, (*codec).text)
 	c.flag(&x.AnyHost)
 }
 
@@ -237,9 +237,9 @@ type MapVolume struct {
 
 func (*MapVolume) Kind() kind { return kindMapVolume }
 func (x *MapVolume) walk(c *codec) {
-	u64(c, &x.Volume)
-	list(c, &x.Hosts, text[string])
-	u8(c, &x.As)
+	c.u64(&x.Volume)
+	c.list(&x.Hosts, (*codec).text)
+	c.u8(&x.As)
 }
 
 // hostNames sorts the names and checks that the hosts exist.

@@ -18,7 +18,7 @@ type LockSnapshots struct {
 
 func (*LockSnapshots) Kind() kind { return kindLockSnapshots }
 func (x *LockSnapshots) walk(c *codec) {
-	list(c, &x.IDs, u64[vol.ID])
+	c.list(&x.IDs, (*codec).u64)
 	c.time(&x.Until)
 }
 

@@ -39,7 +39,7 @@ func (*Init) Kind() kind { return kindInit }
 func (x *Init) walk(c *codec) {
 	x.Cluster.walk(c)
 	x.Node.walk(c)
-	list(c, &x.Tokens, func(c *codec, t *JoinToken) { t.walk(c) })
+	c.list(&x.Tokens, func(c *codec, t *JoinToken) { t.walk(c) })
 }
 
 func (x *CreateToken) apply(e *edit) Result {
@@ -74,7 +74,7 @@ func (x *CreateToken) walk(c *codec) { x.Token.walk(c) }
 type RemoveToken struct{ ID string }
 
 func (*RemoveToken) Kind() kind      { return kindRemoveToken }
-func (x *RemoveToken) walk(c *codec) { text(c, &x.ID) }
+func (x *RemoveToken) walk(c *codec) { c.text(&x.ID) }
 
 func (x *RemoveToken) apply(e *edit) Result {
 	i := slices.IndexFunc(e.s.Tokens, func(t JoinToken) bool { return t.ID() == x.ID })
@@ -157,8 +157,8 @@ type Join struct {
 func (*Join) Kind() kind { return kindJoin }
 func (x *Join) walk(c *codec) {
 	c.raw(x.Token[:])
-	text(c, &x.Name)
-	u8(c, &x.Role)
+	c.text(&x.Name)
+	c.u8(&x.Role)
 	x.Addresses.walk(c)
 	c.raw(x.KeyPrint[:])
 	x.Addresses.walkManagement(c)
@@ -212,9 +212,9 @@ type Start struct {
 
 func (*Start) Kind() kind { return kindStart }
 func (x *Start) walk(c *codec) {
-	u32(c, &x.Node)
+	c.u32(&x.Node)
 	x.Addresses.walk(c)
-	text(c, &x.Version)
+	c.text(&x.Version)
 	x.Addresses.walkManagement(c)
 }
 
@@ -265,7 +265,7 @@ func (x *RemoveNode) apply(e *edit) Result {
 type RemoveNode struct{ Node replication.NodeID }
 
 func (*RemoveNode) Kind() kind      { return kindRemoveNode }
-func (x *RemoveNode) walk(c *codec) { u32(c, &x.Node) }
+func (x *RemoveNode) walk(c *codec) { c.u32(&x.Node) }
 
 // forgetNode removes all references to a node that is removed.
 func (e *edit) forgetNode(n *Node) {
@@ -309,7 +309,7 @@ func (e *edit) dropReplica(v *Volume, n replication.NodeID) {
 type DeclareLost struct{ Nodes []replication.NodeID }
 
 func (*DeclareLost) Kind() kind      { return kindDeclareLost }
-func (x *DeclareLost) walk(c *codec) { list(c, &x.Nodes, u32[replication.NodeID]) }
+func (x *DeclareLost) walk(c *codec) { c.list(&x.Nodes, (*codec).u32) }
 
 func (x *DeclareLost) apply(e *edit) Result {
 	for _, id := range x.Nodes {

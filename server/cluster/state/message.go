@@ -34,10 +34,10 @@ type Pong struct {
 }
 
 func (p *Pong) walk(c *codec) {
-	u32(c, &p.Node)
-	u32(c, &p.Leader)
-	u64(c, &p.Index)
-	u64(c, &p.Applied)
+	c.u32(&p.Node)
+	c.u32(&p.Leader)
+	c.u64(&p.Index)
+	c.u64(&p.Applied)
 	c.flag(&p.Ready)
 }
 
@@ -52,10 +52,10 @@ type JoinRequest struct {
 
 func (r *JoinRequest) walk(c *codec) {
 	c.raw(r.Secret[:])
-	text(c, &r.Name)
-	u8(c, &r.Role)
+	c.text(&r.Name)
+	c.u8(&r.Role)
 	r.Addresses.walk(c)
-	blob(c, &r.CSR)
+	c.blob(&r.CSR)
 	r.Addresses.walkManagement(c)
 }
 
@@ -98,12 +98,12 @@ type JoinAnswer struct {
 }
 
 func (a *JoinAnswer) walk(c *codec) {
-	u8(c, &a.Code)
-	text(c, &a.Text)
-	u32(c, &a.Node)
-	blob(c, &a.Cert)
+	c.u8(&a.Code)
+	c.text(&a.Text)
+	c.u32(&a.Node)
+	c.blob(&a.Cert)
 	a.Cluster.walk(c)
-	blob(c, &a.SealKey)
+	c.blob(&a.SealKey)
 }
 
 // Encode uses one encoding for clusters of every level.

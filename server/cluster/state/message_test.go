@@ -57,9 +57,9 @@ func TestDecodeBounds(t *testing.T) {
 	var textValue string
 	var listValue []JoinToken
 	for what, walk := range map[string]func(*codec){
-		"blob": func(c *codec) { blob(c, &blobValue) },
-		"text": func(c *codec) { text(c, &textValue) },
-		"list": func(c *codec) { list(c, &listValue, func(c *codec, t *JoinToken) { t.walk(c) }) },
+		"blob": func(c *codec) { c.blob(&blobValue) },
+		"text": func(c *codec) { c.text(&textValue) },
+		"list": func(c *codec) { c.list(&listValue, func(c *codec, t *JoinToken) { t.walk(c) }) },
 	} {
 		c := codec{buf: huge, decoding: true}
 		if walk(&c); c.err == nil {
@@ -68,7 +68,7 @@ func TestDecodeBounds(t *testing.T) {
 	}
 	long := strings.Repeat("x", MaxText+1)
 	c := codec{}
-	if text(&c, &long); c.err == nil {
+	if c.text(&long); c.err == nil {
 		t.Error("a text beyond its limit is written")
 	}
 	if _, err := EncodeCommand(Envelope{}, &AddEvent{Info, "x", long}); err == nil {

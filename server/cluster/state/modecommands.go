@@ -15,7 +15,7 @@ type DrainNode struct {
 
 func (*DrainNode) Kind() kind { return kindDrainNode }
 func (x *DrainNode) walk(c *codec) {
-	u32(c, &x.Node)
+	c.u32(&x.Node)
 	c.flag(&x.Drain)
 }
 
@@ -87,10 +87,10 @@ type SetMode struct {
 
 func (*SetMode) Kind() kind { return kindNodeMode }
 func (x *SetMode) walk(c *codec) {
-	u32(c, &x.Node)
-	u8(c, &x.Mode)
+	c.u32(&x.Node)
+	c.u8(&x.Mode)
 	c.flag(&x.Force)
-	u32(c, &x.To)
+	c.u32(&x.To)
 }
 
 func (x *SetMode) apply(e *edit) Result {

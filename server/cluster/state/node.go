@@ -81,16 +81,16 @@ func (a *Addresses) Ips() []net.IP {
 // walk walks the fields of version 1. The type that holds the addresses walks Management at its own end
 // (walkManagement), so that a newer encoding only adds fields at the end.
 func (a *Addresses) walk(c *codec) {
-	text(c, &a.Sync)
-	list(c, &a.Portals, text[string])
-	text(c, &a.API)
-	text(c, &a.Metrics)
+	c.text(&a.Sync)
+	c.list(&a.Portals, (*codec).text)
+	c.text(&a.API)
+	c.text(&a.Metrics)
 }
 
 // walkManagement walks what version 5 added to the addresses.
 func (a *Addresses) walkManagement(c *codec) {
 	if c.version >= 5 {
-		text(c, &a.Management)
+		c.text(&a.Management)
 	}
 }
 
@@ -183,21 +183,21 @@ func (n *Node) Serves() []string {
 
 // walk is for the command Init, too, so it knows the encodings from before the first release.
 func (n *Node) walk(c *codec) {
-	u32(c, &n.ID)
-	text(c, &n.Name)
-	u8(c, &n.Role)
+	c.u32(&n.ID)
+	c.text(&n.Name)
+	c.u8(&n.Role)
 	n.Addresses.walk(c)
 	c.raw(n.KeyPrint[:])
-	u64(c, &n.Incarnation)
-	text(c, &n.Version)
+	c.u64(&n.Incarnation)
+	c.text(&n.Version)
 	c.time(&n.Joined)
 	c.time(&n.Started)
 	if c.version >= 2 {
 		c.flag(&n.Draining)
 	}
 	if c.version >= 3 {
-		u8(c, &n.Mode)
-		u32(c, &n.EvacuateTo)
+		c.u8(&n.Mode)
+		c.u32(&n.EvacuateTo)
 		c.time(&n.ModeSince)
 	}
 	n.walkManagement(c)

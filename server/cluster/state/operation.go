@@ -53,17 +53,17 @@ type Operation struct {
 }
 
 func (o *Operation) walk(c *codec) {
-	u64(c, &o.ID)
-	u8(c, &o.Kind)
-	u8(c, &o.State)
-	u64(c, &o.Volume)
-	u32(c, &o.From)
-	u32(c, &o.To)
+	c.u64(&o.ID)
+	c.u8(&o.Kind)
+	c.u8(&o.State)
+	c.u64(&o.Volume)
+	c.u32(&o.From)
+	c.u32(&o.To)
 	c.time(&o.Started)
 	c.time(&o.Ended)
-	text(c, &o.Text)
+	c.text(&o.Text)
 	if c.version >= 11 {
-		text(c, &o.Target)
+		c.text(&o.Target)
 	}
 }
 

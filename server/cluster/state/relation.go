@@ -94,25 +94,25 @@ type Point struct {
 }
 
 func (p *Point) walk(c *codec) {
-	text(c, &p.Name)
+	c.text(&p.Name)
 	c.time(&p.Taken)
 }
 
 func (r *Relation) walk(c *codec) {
 	c.raw(r.ID[:])
-	u64(c, &r.Revision)
+	c.u64(&r.Revision)
 	c.raw(r.Cluster[:])
-	text(c, &r.ClusterName)
-	u8(c, &r.Role)
-	u64(c, &r.Term)
-	list(c, &r.Members, func(c *codec, m *Member) {
-		u64(c, &m.Volume)
-		text(c, &m.Theirs)
-		text(c, &m.Content)
-		u64(c, &m.Done)
+	c.text(&r.ClusterName)
+	c.u8(&r.Role)
+	c.u64(&r.Term)
+	c.list(&r.Members, func(c *codec, m *Member) {
+		c.u64(&m.Volume)
+		c.text(&m.Theirs)
+		c.text(&m.Content)
+		c.u64(&m.Done)
 	})
 	seconds := uint64(r.Every / time.Second)
-	u64(c, &seconds)
+	c.u64(&seconds)
 	if c.decoding {
 		if seconds > uint64(MaxRelationEvery/time.Second) {
 			c.fail("interval of a relation")
@@ -120,19 +120,19 @@ func (r *Relation) walk(c *codec) {
 		}
 		r.Every = time.Duration(seconds) * time.Second
 	}
-	u32(c, &r.Keep)
+	c.u32(&r.Keep)
 	c.flag(&r.Paused)
-	list(c, &r.Points, func(c *codec, p *Point) { p.walk(c) })
+	c.list(&r.Points, func(c *codec, p *Point) { p.walk(c) })
 	r.Next.walk(c)
-	text(c, &r.Base)
-	text(c, &r.At)
-	u64(c, &r.Turn)
-	text(c, &r.Trouble)
+	c.text(&r.Base)
+	c.text(&r.At)
+	c.u64(&r.Turn)
+	c.text(&r.Trouble)
 	c.time(&r.TroubleSince)
 	c.flag(&r.Split)
 	c.time(&r.Since)
 	c.time(&r.Created)
-	text(c, &r.By)
+	c.text(&r.By)
 }
 
 // Open returns whether hosts may use the volumes here.

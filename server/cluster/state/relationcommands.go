@@ -37,17 +37,17 @@ type ArrivedSnapshot struct {
 func (*ChangeRelation) Kind() kind { return kindChangeRelation }
 func (x *ChangeRelation) walk(c *codec) {
 	x.Relation.walk(c)
-	list(c, &x.Create, func(c *codec, v *CreateVolume) { v.walk(c) })
-	list(c, &x.Grow, u64[uint64])
-	list(c, &x.Arrived, func(c *codec, s *ArrivedSnapshot) {
-		u64(c, &s.ID)
-		text(c, &s.Content)
+	c.list(&x.Create, func(c *codec, v *CreateVolume) { v.walk(c) })
+	c.list(&x.Grow, (*codec).u64)
+	c.list(&x.Arrived, func(c *codec, s *ArrivedSnapshot) {
+		c.u64(&s.ID)
+		c.text(&s.Content)
 		c.time(&s.Taken)
 	})
 	c.flag(&x.Release)
-	u8(c, &x.Severity)
-	text(c, &x.Code)
-	text(c, &x.Text)
+	c.u8(&x.Severity)
+	c.text(&x.Code)
+	c.text(&x.Text)
 }
 
 func (x *ChangeRelation) apply(e *edit) Result {
@@ -180,7 +180,7 @@ type RemoveRelation struct {
 func (*RemoveRelation) Kind() kind { return kindRemoveRelation }
 func (x *RemoveRelation) walk(c *codec) {
 	c.raw(x.ID[:])
-	u64(c, &x.Revision)
+	c.u64(&x.Revision)
 }
 
 func (x *RemoveRelation) apply(e *edit) Result {

@@ -35,16 +35,16 @@ type Remote struct {
 }
 
 func (r *Remote) walk(c *codec) {
-	text(c, &r.Name)
+	c.text(&r.Name)
 	c.raw(r.Cluster[:])
-	text(c, &r.ClusterName)
-	list(c, &r.Addresses, text[string])
-	blob(c, &r.CA)
-	blob(c, &r.Token)
-	u64(c, &r.Rate)
-	list(c, &r.Windows, func(c *codec, w *RateWindow) { w.walk(c) })
+	c.text(&r.ClusterName)
+	c.list(&r.Addresses, (*codec).text)
+	c.blob(&r.CA)
+	c.blob(&r.Token)
+	c.u64(&r.Rate)
+	c.list(&r.Windows, func(c *codec, w *RateWindow) { w.walk(c) })
 	c.time(&r.Created)
-	text(c, &r.By)
+	c.text(&r.By)
 }
 
 // RateWindow is a rate for a time of day. From and To are minutes of the day, local time; a window may contain
@@ -55,9 +55,9 @@ type RateWindow struct {
 }
 
 func (w *RateWindow) walk(c *codec) {
-	u16(c, &w.From)
-	u16(c, &w.To)
-	u64(c, &w.Rate)
+	c.u16(&w.From)
+	c.u16(&w.To)
+	c.u64(&w.Rate)
 }
 
 // RateAt returns how many bytes a second may be sent to the other cluster at a time; 0: there is no limit.

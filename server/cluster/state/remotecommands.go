@@ -68,7 +68,7 @@ func validWindows(list []RateWindow) bool {
 type RemoveRemote struct{ Name string }
 
 func (*RemoveRemote) Kind() kind      { return kindRemoveRemote }
-func (x *RemoveRemote) walk(c *codec) { text(c, &x.Name) }
+func (x *RemoveRemote) walk(c *codec) { c.text(&x.Name) }
 
 func (x *RemoveRemote) apply(e *edit) Result {
 	r := e.s.Remote(x.Name)

@@ -123,15 +123,15 @@ type ChangeRecord struct{ replication.Change }
 
 func (*ChangeRecord) Kind() kind { return kindChange }
 func (x *ChangeRecord) walk(c *codec) {
-	u64(c, &x.Volume)
-	u64(c, &x.Expect)
-	u32(c, &x.Owner)
-	list(c, &x.InSync, u32[replication.NodeID])
-	u32(c, &x.Grow)
+	c.u64(&x.Volume)
+	c.u64(&x.Expect)
+	c.u32(&x.Owner)
+	c.list(&x.InSync, (*codec).u32)
+	c.u32(&x.Grow)
 	c.raw(x.GrowReplica[:])
-	u64(c, &x.GrowIncarnation)
-	u32(c, &x.By)
-	text(c, &x.Reason)
+	c.u64(&x.GrowIncarnation)
+	c.u32(&x.By)
+	c.text(&x.Reason)
 }
 
 // keepHistory records in w.Left which members of the earlier in-sync set have left it, and removes the entries of
@@ -164,9 +164,9 @@ type Keep struct{ List []replication.Kept }
 
 func (*Keep) Kind() kind { return kindKeep }
 func (x *Keep) walk(c *codec) {
-	list(c, &x.List, func(c *codec, k *replication.Kept) {
-		u64(c, &k.Volume)
-		u64(c, &k.Epoch)
+	c.list(&x.List, func(c *codec, k *replication.Kept) {
+		c.u64(&k.Volume)
+		c.u64(&k.Epoch)
 		walkOp(c, &k.Op)
 	})
 }
@@ -197,11 +197,11 @@ type AddReplica struct {
 
 func (*AddReplica) Kind() kind { return kindAddReplica }
 func (x *AddReplica) walk(c *codec) {
-	u64(c, &x.Volume)
-	u64(c, &x.Expect)
-	u32(c, &x.Node)
+	c.u64(&x.Volume)
+	c.u64(&x.Expect)
+	c.u32(&x.Node)
 	c.raw(x.ID[:])
-	u32(c, &x.Replaces)
+	c.u32(&x.Replaces)
 }
 
 func (x *AddReplica) apply(e *edit) Result {
@@ -268,9 +268,9 @@ type RemoveReplica struct {
 
 func (*RemoveReplica) Kind() kind { return kindRemoveReplica }
 func (x *RemoveReplica) walk(c *codec) {
-	u64(c, &x.Volume)
-	u64(c, &x.Expect)
-	u32(c, &x.Node)
+	c.u64(&x.Volume)
+	c.u64(&x.Expect)
+	c.u32(&x.Node)
 }
 
 func (x *RemoveReplica) apply(e *edit) Result {
@@ -321,7 +321,7 @@ func (e *edit) takeOff(v *Volume, n replication.NodeID) {
 type CancelOperation struct{ ID uint64 }
 
 func (*CancelOperation) Kind() kind      { return kindCancelOperation }
-func (x *CancelOperation) walk(c *codec) { u64(c, &x.ID) }
+func (x *CancelOperation) walk(c *codec) { c.u64(&x.ID) }
 
 func (x *CancelOperation) apply(e *edit) Result {
 	o := e.s.Operation(x.ID)
@@ -357,8 +357,8 @@ type Prefer struct {
 
 func (*Prefer) Kind() kind { return kindPrefer }
 func (x *Prefer) walk(c *codec) {
-	u64(c, &x.Volume)
-	u32(c, &x.Node)
+	c.u64(&x.Volume)
+	c.u32(&x.Node)
 }
 
 func (x *Prefer) apply(e *edit) Result {
@@ -389,15 +389,15 @@ type Promote struct {
 
 func (*Promote) Kind() kind { return kindPromote }
 func (x *Promote) walk(c *codec) {
-	u64(c, &x.Volume)
-	u64(c, &x.Expect)
-	u32(c, &x.Node)
+	c.u64(&x.Volume)
+	c.u64(&x.Expect)
+	c.u32(&x.Node)
 	c.raw(x.Lineage[:])
-	list(c, &x.Others, func(c *codec, p *replication.Replica) {
-		u32(c, &p.Node)
+	c.list(&x.Others, func(c *codec, p *replication.Replica) {
+		c.u32(&p.Node)
 		c.raw(p.ID[:])
 	})
-	text(c, &x.Why)
+	c.text(&x.Why)
 }
 
 func (x *Promote) apply(e *edit) Result {

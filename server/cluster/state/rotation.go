@@ -53,17 +53,17 @@ type rotation struct {
 }
 
 func (r *rotation) walk(c *codec) {
-	u8(c, &r.Stage)
+	c.u8(&r.Stage)
 	c.time(&r.Begun)
-	text(c, &r.By)
-	u32(c, &r.From)
-	blob(c, &r.Other)
+	c.text(&r.By)
+	c.u32(&r.From)
+	c.blob(&r.Other)
 	c.raw(r.OtherSeal[:])
-	blob(c, &r.CAKey)
-	blob(c, &r.Fingerprint)
-	blob(c, &r.Endorsement)
-	list(c, &r.Done, u32[replication.NodeID])
-	list(c, &r.Without, u32[replication.NodeID])
+	c.blob(&r.CAKey)
+	c.blob(&r.Fingerprint)
+	c.blob(&r.Endorsement)
+	c.list(&r.Done, (*codec).u32)
+	c.list(&r.Without, (*codec).u32)
 }
 
 // maxRetired bounds the replaced CAs whose administrators are still admitted.
@@ -90,9 +90,9 @@ type Keys struct {
 func (k *Keys) walk(c *codec) {
 	c.raw(k.Seal[:])
 	k.Rotation.walk(c)
-	list(c, &k.Retired, func(c *codec, r *retiredCA) {
-		blob(c, &r.CA)
-		blob(c, &r.Endorsement)
+	c.list(&k.Retired, func(c *codec, r *retiredCA) {
+		c.blob(&r.CA)
+		c.blob(&r.Endorsement)
 		c.time(&r.Until)
 	})
 }

@@ -34,13 +34,13 @@ type RotateKeys struct {
 
 func (*RotateKeys) Kind() kind { return kindRotateKeys }
 func (x *RotateKeys) walk(c *codec) {
-	blob(c, &x.CA)
-	blob(c, &x.Endorsement)
-	blob(c, &x.CAKey)
-	blob(c, &x.Fingerprint)
+	c.blob(&x.CA)
+	c.blob(&x.Endorsement)
+	c.blob(&x.CAKey)
+	c.blob(&x.Fingerprint)
 	c.raw(x.Seal[:])
 	c.raw(x.OldSeal[:])
-	list(c, &x.Without, text[string])
+	c.list(&x.Without, (*codec).text)
 }
 
 func (x *RotateKeys) apply(e *edit) Result {
@@ -94,8 +94,8 @@ type KeysHeld struct {
 
 func (*KeysHeld) Kind() kind { return kindKeysHeld }
 func (x *KeysHeld) walk(c *codec) {
-	u32(c, &x.Node)
-	u8(c, &x.Stage)
+	c.u32(&x.Node)
+	c.u8(&x.Stage)
 	c.raw(x.CA[:])
 }
 
@@ -167,18 +167,18 @@ type Reseal struct{ Secrets []Resealed }
 
 func (*Reseal) Kind() kind { return kindReseal }
 func (x *Reseal) walk(c *codec) {
-	list(c, &x.Secrets, func(c *codec, r *Resealed) {
-		text(c, &r.Name.Host)
+	c.list(&x.Secrets, func(c *codec, r *Resealed) {
+		c.text(&r.Name.Host)
 		c.flag(&r.Name.Mutual)
 		if c.version >= 10 {
-			text(c, &r.Name.Alert)
+			c.text(&r.Name.Alert)
 		}
 		if c.version >= 11 {
-			text(c, &r.Name.Remote)
-			text(c, &r.Name.Backup)
+			c.text(&r.Name.Remote)
+			c.text(&r.Name.Backup)
 		}
 		c.raw(r.Old[:])
-		blob(c, &r.New)
+		c.blob(&r.New)
 	})
 }
 
@@ -239,7 +239,7 @@ type AlterRotation struct {
 
 func (*AlterRotation) Kind() kind { return kindAlterRotation }
 func (x *AlterRotation) walk(c *codec) {
-	list(c, &x.Without, text[string])
+	c.list(&x.Without, (*codec).text)
 	c.flag(&x.Cancel)
 }
 

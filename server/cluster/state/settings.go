@@ -58,22 +58,22 @@ func (s *Settings) ResyncWait() time.Duration {
 
 func (s *Settings) walk(c *codec) {
 	c.flag(&s.BalanceOff)
-	u32(c, &s.BalanceAfter)
-	u8(c, &s.Quorum)
-	u32(c, &s.Preferred)
+	c.u32(&s.BalanceAfter)
+	c.u8(&s.Quorum)
+	c.u32(&s.Preferred)
 	if c.version >= 4 {
-		u32(c, &s.ResyncRate)
+		c.u32(&s.ResyncRate)
 	}
 	if c.version >= 6 {
 		c.flag(&s.RebuildOff)
-		u32(c, &s.RebuildAfter)
+		c.u32(&s.RebuildAfter)
 	}
 	if c.version >= 10 {
 		c.flag(&s.TrashOff)
-		u32(c, &s.TrashFor)
+		c.u32(&s.TrashFor)
 	}
 	if c.version >= 11 {
-		u32(c, &s.ResyncLatency)
+		c.u32(&s.ResyncLatency)
 	}
 }
 

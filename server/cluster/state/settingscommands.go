@@ -179,10 +179,10 @@ type RaiseLevel struct {
 
 func (*RaiseLevel) Kind() kind { return kindRaiseLevel }
 func (x *RaiseLevel) walk(c *codec) {
-	u32(c, &x.Level)
-	list(c, &x.Asked, func(c *codec, a *Asked) {
-		u32(c, &a.Node)
-		u64(c, &a.Incarnation)
+	c.u32(&x.Level)
+	c.list(&x.Asked, func(c *codec, a *Asked) {
+		c.u32(&a.Node)
+		c.u64(&a.Incarnation)
 	})
 }
 
@@ -231,7 +231,7 @@ type AddEvent struct {
 
 func (*AddEvent) Kind() kind { return kindAddEvent }
 func (x *AddEvent) walk(c *codec) {
-	u8(c, &x.Severity)
-	text(c, &x.Code)
-	text(c, &x.Text)
+	c.u8(&x.Severity)
+	c.text(&x.Code)
+	c.text(&x.Text)
 }

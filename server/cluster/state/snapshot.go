@@ -61,13 +61,13 @@ type Snapshot struct {
 }
 
 func (s *Snapshot) walk(c *codec) {
-	u64(c, &s.ID)
-	u64(c, &s.Volume)
-	text(c, &s.Name)
-	u8(c, &s.State)
-	u64(c, &s.SizeBytes)
+	c.u64(&s.ID)
+	c.u64(&s.Volume)
+	c.text(&s.Name)
+	c.u8(&s.State)
+	c.u64(&s.SizeBytes)
 	c.time(&s.Created)
-	u64(c, &s.Group)
+	c.u64(&s.Group)
 	c.flag(&s.Scheduled)
 	if c.version >= 10 {
 		c.time(&s.LockedUntil)
@@ -75,7 +75,7 @@ func (s *Snapshot) walk(c *codec) {
 	if c.version >= 11 {
 		c.time(&s.Until)
 		c.flag(&s.Replicated)
-		text(c, &s.Content)
+		c.text(&s.Content)
 	}
 }
 
@@ -92,9 +92,9 @@ type Schedule struct {
 }
 
 func (s *Schedule) walk(c *codec) {
-	u64(c, &s.Volume)
+	c.u64(&s.Volume)
 	seconds := uint64(s.Every / time.Second)
-	u64(c, &seconds)
+	c.u64(&seconds)
 	if c.decoding {
 		if seconds > uint64(MaxScheduleEvery/time.Second) {
 			c.fail("schedule")
@@ -102,8 +102,8 @@ func (s *Schedule) walk(c *codec) {
 		}
 		s.Every = time.Duration(seconds) * time.Second
 	}
-	u32(c, &s.Keep)
-	u32(c, &s.KeepDaily)
+	c.u32(&s.Keep)
+	c.u32(&s.KeepDaily)
 	c.time(&s.Created)
 	c.time(&s.Last)
 }

@@ -36,8 +36,8 @@ type TakeSnapshots struct {
 
 func (*TakeSnapshots) Kind() kind { return kindTakeSnapshots }
 func (x *TakeSnapshots) walk(c *codec) {
-	text(c, &x.Name)
-	list(c, &x.Volumes, u64[vol.ID])
+	c.text(&x.Name)
+	c.list(&x.Volumes, (*codec).u64)
 	c.flag(&x.Scheduled)
 	if c.version >= 11 {
 		c.time(&x.Until)
@@ -137,7 +137,7 @@ func (e *edit) snapshotName(x *Snapshot) string {
 type SnapshotsTaken struct{ Group vol.ID }
 
 func (*SnapshotsTaken) Kind() kind      { return kindSnapshotsTaken }
-func (x *SnapshotsTaken) walk(c *codec) { u64(c, &x.Group) }
+func (x *SnapshotsTaken) walk(c *codec) { c.u64(&x.Group) }
 
 func (x *SnapshotsTaken) apply(e *edit) Result {
 	group := e.s.SnapshotGroup(x.Group)
@@ -170,8 +170,8 @@ type SnapshotsFailed struct {
 
 func (*SnapshotsFailed) Kind() kind { return kindSnapshotsFailed }
 func (x *SnapshotsFailed) walk(c *codec) {
-	u64(c, &x.Group)
-	text(c, &x.Reason)
+	c.u64(&x.Group)
+	c.text(&x.Reason)
 }
 
 func (x *SnapshotsFailed) apply(e *edit) Result {
@@ -195,8 +195,8 @@ type DeleteSnapshots struct {
 
 func (*DeleteSnapshots) Kind() kind { return kindDeleteSnapshots }
 func (x *DeleteSnapshots) walk(c *codec) {
-	list(c, &x.IDs, u64[vol.ID])
-	text(c, &x.Why)
+	c.list(&x.IDs, (*codec).u64)
+	c.text(&x.Why)
 }
 
 func (x *DeleteSnapshots) apply(e *edit) Result {
@@ -302,7 +302,7 @@ type CloneVolume struct {
 func (*CloneVolume) Kind() kind { return kindCloneVolume }
 func (x *CloneVolume) walk(c *codec) {
 	x.CreateVolume.walk(c)
-	u64(c, &x.Snapshot)
+	c.u64(&x.Snapshot)
 }
 
 func (x *CloneVolume) apply(e *edit) Result {
@@ -349,10 +349,10 @@ type Rollback struct {
 
 func (*Rollback) Kind() kind { return kindRollback }
 func (x *Rollback) walk(c *codec) {
-	u64(c, &x.Volume)
-	u64(c, &x.Snapshot)
+	c.u64(&x.Volume)
+	c.u64(&x.Snapshot)
 	c.flag(&x.End)
-	text(c, &x.Failure)
+	c.text(&x.Failure)
 }
 
 func (x *Rollback) apply(e *edit) Result {
@@ -430,7 +430,7 @@ func (x *SetSchedule) apply(e *edit) Result {
 type RemoveSchedule struct{ Volume vol.ID }
 
 func (*RemoveSchedule) Kind() kind      { return kindRemoveSchedule }
-func (x *RemoveSchedule) walk(c *codec) { u64(c, &x.Volume) }
+func (x *RemoveSchedule) walk(c *codec) { c.u64(&x.Volume) }
 
 func (x *RemoveSchedule) apply(e *edit) Result {
 	v, r := e.volume(x.Volume)

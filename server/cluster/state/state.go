@@ -67,14 +67,14 @@ type ClusterInfo struct {
 }
 
 func (i *ClusterInfo) walk(c *codec) {
-	text(c, &i.Name)
+	c.text(&i.Name)
 	c.raw(i.UUID[:])
 	c.time(&i.Created)
-	text(c, &i.Target)
-	u32(c, &i.FeatureLevel)
-	blob(c, &i.CA)
-	blob(c, &i.CAKey)
-	blob(c, &i.Fingerprint)
+	c.text(&i.Target)
+	c.u32(&i.FeatureLevel)
+	c.blob(&i.CA)
+	c.blob(&i.CAKey)
+	c.blob(&i.Fingerprint)
 }
 
 // request remembers the answer to a command.
@@ -88,31 +88,31 @@ type request struct {
 
 func (r *request) walk(c *codec) {
 	c.raw(r.ID[:])
-	u8(c, &r.Code)
-	text(c, &r.Text)
-	u64(c, &r.Value)
-	u64(c, &r.Index)
+	c.u8(&r.Code)
+	c.text(&r.Text)
+	c.u64(&r.Value)
+	c.u64(&r.Index)
 }
 
 func (s *State) walk(c *codec) {
-	u64(c, &s.Index)
+	c.u64(&s.Index)
 	s.Cluster.walk(c)
-	pointers(c, &s.Nodes)
-	pointers(c, &s.Volumes)
-	pointers(c, &s.Hosts)
-	list(c, &s.Events, func(c *codec, e *Event) { e.walk(c) })
-	list(c, &s.Tokens, func(c *codec, t *JoinToken) { t.walk(c) })
-	u32(c, &s.nextNode)
-	u64(c, &s.nextVolume)
-	u64(c, &s.nextEvent)
-	list(c, &s.requests, func(c *codec, r *request) { r.walk(c) })
+	c.pointers(&s.Nodes)
+	c.pointers(&s.Volumes)
+	c.pointers(&s.Hosts)
+	c.list(&s.Events, func(c *codec, e *Event) { e.walk(c) })
+	c.list(&s.Tokens, func(c *codec, t *JoinToken) { t.walk(c) })
+	c.u32(&s.nextNode)
+	c.u64(&s.nextVolume)
+	c.u64(&s.nextEvent)
+	c.list(&s.requests, func(c *codec, r *request) { r.walk(c) })
 	s.Discovery.walk(c)
-	pointers(c, &s.Snapshots)
-	pointers(c, &s.Schedules)
+	c.pointers(&s.Snapshots)
+	c.pointers(&s.Schedules)
 	s.Settings.walk(c)
-	pointers(c, &s.Operations)
-	u64(c, &s.nextOperation)
-	u16(c, &s.nextLUN)
+	c.pointers(&s.Operations)
+	c.u64(&s.nextOperation)
+	c.u16(&s.nextLUN)
 	if c.version >= 8 {
 		s.Administrators.walk(c)
 	}
@@ -121,19 +121,19 @@ func (s *State) walk(c *codec) {
 	}
 	s.walkAccounts(c)
 	if c.version >= 10 {
-		pointers(c, &s.AlertReceivers)
-		pointers(c, &s.Trash)
+		c.pointers(&s.AlertReceivers)
+		c.pointers(&s.Trash)
 	}
 	if c.version >= 11 {
-		pointers(c, &s.Remotes)
-		pointers(c, &s.Relations)
+		c.pointers(&s.Remotes)
+		c.pointers(&s.Relations)
 	}
 	s.backups.walk(c)
 }
 
 func (s *State) walkAccounts(c *codec) {
 	if c.version >= 9 {
-		list(c, &s.Accounts, func(c *codec, a *Account) { a.walk(c) })
+		c.list(&s.Accounts, func(c *codec, a *Account) { a.walk(c) })
 	}
 }
 

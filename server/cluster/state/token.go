@@ -18,9 +18,9 @@ type JoinToken struct {
 
 func (t *JoinToken) walk(c *codec) {
 	c.raw(t.Hash[:])
-	u8(c, &t.Role)
+	c.u8(&t.Role)
 	c.time(&t.Expires)
-	u32(c, &t.UsedBy)
+	c.u32(&t.UsedBy)
 }
 
 func (t *JoinToken) ID() string { return hex.EncodeToString(t.Hash[:6]) }

@@ -36,7 +36,7 @@ func (t *Trashed) walk(c *codec) {
 		t.Volume = new(Volume)
 	}
 	t.Volume.walk(c)
-	pointers(c, &t.Snapshots)
+	c.pointers(&t.Snapshots)
 	c.time(&t.Deleted)
 	c.time(&t.Until)
 }

@@ -17,7 +17,7 @@ type TrashVolume struct {
 
 func (*TrashVolume) Kind() kind { return kindTrashVolume }
 func (x *TrashVolume) walk(c *codec) {
-	u64(c, &x.Volume)
+	c.u64(&x.Volume)
 	c.flag(&x.Snapshots)
 }
 
@@ -73,8 +73,8 @@ type RestoreVolume struct {
 
 func (*RestoreVolume) Kind() kind { return kindRestoreVolume }
 func (x *RestoreVolume) walk(c *codec) {
-	u64(c, &x.Volume)
-	text(c, &x.Name)
+	c.u64(&x.Volume)
+	c.text(&x.Name)
 }
 
 func (x *RestoreVolume) apply(e *edit) Result {
@@ -117,8 +117,8 @@ type PurgeVolume struct {
 
 func (*PurgeVolume) Kind() kind { return kindPurgeVolume }
 func (x *PurgeVolume) walk(c *codec) {
-	u64(c, &x.Volume)
-	text(c, &x.Why)
+	c.u64(&x.Volume)
+	c.text(&x.Why)
 }
 
 func (x *PurgeVolume) apply(e *edit) Result {

@@ -92,29 +92,29 @@ func (v *Volume) audience() string {
 }
 
 func (v *Volume) walk(c *codec) {
-	u64(c, &v.ID)
+	c.u64(&v.ID)
 	c.raw(v.UUID[:])
-	text(c, &v.Name)
-	u16(c, &v.LUN)
+	c.text(&v.Name)
+	c.u16(&v.LUN)
 	c.raw(v.NAA[:])
-	text(c, &v.Serial)
-	u32(c, &v.BlockBytes)
+	c.text(&v.Serial)
+	c.u32(&v.BlockBytes)
 	c.flag(&v.Thin)
 	c.flag(&v.AnyHost)
-	list(c, &v.Hosts, text[string])
+	c.list(&v.Hosts, (*codec).text)
 	c.time(&v.Created)
 	walkRecord(c, &v.Record)
-	u32(c, &v.PhysicalBytes)
-	list(c, &v.ReadOnly, text[string])
-	u64(c, &v.Restoring)
-	u64(c, &v.Restored)
-	u32(c, &v.Preferred)
-	list(c, &v.Left, func(c *codec, l *Left) { l.walk(c) })
+	c.u32(&v.PhysicalBytes)
+	c.list(&v.ReadOnly, (*codec).text)
+	c.u64(&v.Restoring)
+	c.u64(&v.Restored)
+	c.u32(&v.Preferred)
+	c.list(&v.Left, func(c *codec, l *Left) { l.walk(c) })
 	c.raw(v.Lineage[:])
 	c.flag(&v.Single)
 	v.walkReserved(c)
 	if c.version >= 11 {
-		text(c, &v.Filling)
+		c.text(&v.Filling)
 	}
 }
 
@@ -126,13 +126,13 @@ func (v *Volume) walkReserved(c *codec) {
 }
 
 func walkRecord(c *codec, r *replication.Record) {
-	u64(c, &r.Volume)
-	u64(c, &r.SizeBytes)
-	u64(c, &r.Epoch)
-	u32(c, &r.Owner)
-	list(c, &r.InSync, u32[replication.NodeID])
-	list(c, &r.Replicas, func(c *codec, p *replication.Replica) {
-		u32(c, &p.Node)
+	c.u64(&r.Volume)
+	c.u64(&r.SizeBytes)
+	c.u64(&r.Epoch)
+	c.u32(&r.Owner)
+	c.list(&r.InSync, (*codec).u32)
+	c.list(&r.Replicas, func(c *codec, p *replication.Replica) {
+		c.u32(&p.Node)
 		c.raw(p.ID[:])
 	})
 	c.flag(&r.Dedup)
@@ -140,7 +140,7 @@ func walkRecord(c *codec, r *replication.Record) {
 	c.flag(&r.Forced)
 	c.flag(&r.Deleted)
 	if c.version >= 3 {
-		u64(c, &r.Origin)
+		c.u64(&r.Origin)
 	}
 	if c.version >= 5 {
 		c.flag(&r.MirroredRAM)
@@ -154,8 +154,8 @@ func walkRecord(c *codec, r *replication.Record) {
 }
 
 func walkOp(c *codec, op *vol.OpID) {
-	u64(c, &op.Epoch)
-	u64(c, &op.Seq)
+	c.u64(&op.Epoch)
+	c.u64(&op.Seq)
 }
 
 // Left records when a replica fell out of sync. Its data is from that time.
@@ -166,8 +166,8 @@ type Left struct {
 }
 
 func (l *Left) walk(c *codec) {
-	u32(c, &l.Node)
-	u64(c, &l.Epoch)
+	c.u32(&l.Node)
+	c.u64(&l.Epoch)
 	c.time(&l.Time)
 }
 

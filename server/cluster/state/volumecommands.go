@@ -12,7 +12,7 @@ import (
 // walkPhysical walks a physical block, which version 1 did not name.
 func walkPhysical(c *codec, bytes *uint32) {
 	if c.version >= 2 {
-		u32(c, bytes)
+		c.u32(bytes)
 	} else if c.decoding {
 		*bytes = DefaultPhysicalBytes
 	}
@@ -110,28 +110,28 @@ type CreateVolume struct {
 
 func (*CreateVolume) Kind() kind { return kindCreateVolume }
 func (x *CreateVolume) walk(c *codec) {
-	text(c, &x.Name)
+	c.text(&x.Name)
 	c.raw(x.UUID[:])
 	c.raw(x.NAA[:])
-	text(c, &x.Serial)
-	u64(c, &x.SizeBytes)
-	u32(c, &x.BlockBytes)
+	c.text(&x.Serial)
+	c.u64(&x.SizeBytes)
+	c.u32(&x.BlockBytes)
 	c.flag(&x.Dedup)
 	c.flag(&x.Compress)
 	c.flag(&x.Thin)
 	c.flag(&x.AnyHost)
-	list(c, &x.Hosts, text[string])
+	c.list(&x.Hosts, (*codec).text)
 	walkPhysical(c, &x.PhysicalBytes)
 	if c.version >= 5 {
 		c.flag(&x.MirroredRAM)
 	}
 	if c.version >= 6 {
 		c.flag(&x.StrictReads)
-		u8(c, &x.Copies)
-		list(c, &x.Away, u32[replication.NodeID])
+		c.u8(&x.Copies)
+		c.list(&x.Away, (*codec).u32)
 	}
 	if c.version >= 11 {
-		text(c, &x.Filling)
+		c.text(&x.Filling)
 	}
 }
 
@@ -254,7 +254,7 @@ type DeleteVolume struct {
 
 func (*DeleteVolume) Kind() kind { return kindDeleteVolume }
 func (x *DeleteVolume) walk(c *codec) {
-	u64(c, &x.Volume)
+	c.u64(&x.Volume)
 	if c.version >= 3 {
 		c.flag(&x.Snapshots)
 	}
@@ -280,8 +280,8 @@ type VolumeFreed struct {
 
 func (*VolumeFreed) Kind() kind { return kindVolumeFreed }
 func (x *VolumeFreed) walk(c *codec) {
-	u64(c, &x.Volume)
-	u32(c, &x.Node)
+	c.u64(&x.Volume)
+	c.u32(&x.Node)
 }
 
 func (x *ResizeVolume) apply(e *edit) Result {
@@ -319,8 +319,8 @@ type ResizeVolume struct {
 
 func (*ResizeVolume) Kind() kind { return kindResizeVolume }
 func (x *ResizeVolume) walk(c *codec) {
-	u64(c, &x.Volume)
-	u64(c, &x.SizeBytes)
+	c.u64(&x.Volume)
+	c.u64(&x.SizeBytes)
 }
 
 // setPolicy changes a policy in the record of a volume. If the value has changed, it calls say to record the event.
@@ -346,7 +346,7 @@ type SetWritePolicy struct {
 
 func (*SetWritePolicy) Kind() kind { return kindWritePolicy }
 func (x *SetWritePolicy) walk(c *codec) {
-	u64(c, &x.Volume)
+	c.u64(&x.Volume)
 	c.flag(&x.MirroredRAM)
 }
 
@@ -372,7 +372,7 @@ type SetStrictReads struct {
 
 func (*SetStrictReads) Kind() kind { return kindStrictReads }
 func (x *SetStrictReads) walk(c *codec) {
-	u64(c, &x.Volume)
+	c.u64(&x.Volume)
 	c.flag(&x.Strict)
 }
 
@@ -396,7 +396,7 @@ type Reserve struct {
 
 func (*Reserve) Kind() kind { return kindReserve }
 func (x *Reserve) walk(c *codec) {
-	u64(c, &x.Volume)
+	c.u64(&x.Volume)
 	c.flag(&x.Reserve)
 }
 
