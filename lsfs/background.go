@@ -81,9 +81,6 @@ type MergeResult struct {
 type MergeStatus struct {
 	On      bool // a directory for the catalogue is configured
 	Running bool
-	// Awaited: the pool is nearly full, and a pass that its growth has made due may still free room. A caller that can
-	// wait should store nothing meanwhile.
-	Awaited bool
 	Done    float64 // part of the pass, while one runs
 	Current MergeResult
 	Last    MergeResult // the last pass that ended
@@ -146,17 +143,11 @@ func (m *merger) wait(ctx context.Context) error {
 }
 
 func (m *merger) status() MergeStatus {
-	u := m.usage()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	_, urgent := m.due(u)
-	if urgent {
-		m.wake.raise() // the caller may wait for the pass, and the next tick is seconds away
-	}
 	return MergeStatus{
 		On: m.open != nil, Running: m.asked || m.running, Done: m.done, Current: m.current, Last: m.last,
 		Blocks: m.blocks.Load(), Bytes: m.bytes.Load(), CatalogueBytes: m.size.Load(),
-		Awaited: u.tight() && !m.ended && (urgent || m.running && m.urgent),
 	}
 }
 
@@ -167,6 +158,17 @@ func (m *merger) due(u usage) (due, urgent bool) {
 	fills := m.growth.due(u, m.bytes.Load())
 	news := m.open != nil && m.interval > 0 && m.found != m.stored()
 	return m.asked || news && (fills || time.Since(m.begun) >= m.interval), news && fills
+}
+
+// hurry begins an urgent pass that is due. It returns true until that pass has ended.
+func (m *merger) hurry(u usage) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	_, urgent := m.due(u)
+	if urgent {
+		m.wake.raise()
+	}
+	return !m.ended && (urgent || m.running && m.urgent)
 }
 
 // mergeTick is how often the merger looks whether a pass is due.

@@ -2,6 +2,7 @@ package lsfs
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -47,7 +48,8 @@ type coldness struct {
 	choice  []coldSegment       // the oldest last
 	none    bool                // the last scan found none; the next one follows a sample
 
-	packed atomic.Int64 // segments
+	pressure pressure
+	packed   atomic.Int64 // segments
 }
 
 // coldStore is what packing cold segments needs of the store.
@@ -100,6 +102,10 @@ func (k *coldness) step(may func() bool) {
 		rest = coldBusy
 	}
 	k.ops = l.ops
+	if k.pressure.on() {
+		k.press(may)
+		return
+	}
 	start := time.Now()
 	if start.Before(k.next) || !may() {
 		return
@@ -118,6 +124,24 @@ func (k *coldness) step(may func() bool) {
 		k.packed.Add(1)
 	}
 	k.next = start.Add((1 + rest) * time.Since(start))
+}
+
+// hurry has segments of any age packed for a moment. It returns true if that may free room. Any goroutine may call it.
+func (k *coldness) hurry() bool { return k.after >= 0 && k.pressure.ask() }
+
+// press packs segments of any age for one tick, without a rest. It leaves out those that are read much.
+func (k *coldness) press(may func() bool) {
+	for start := time.Now(); time.Since(start) < cleanTick && may() && !k.core.levels().low(); {
+		_, done := k.core.checkpoints()
+		n, ok := k.choose(math.MaxUint64, done)
+		if !ok || done < k.mover.packing.from.Load() || !k.core.roomToClean(n) {
+			k.pressure.note(false)
+			return
+		}
+		k.mover.empty(n, toPack)
+		k.packed.Add(1)
+		k.pressure.note(true)
+	}
 }
 
 // choose finds the oldest segment that is cold.

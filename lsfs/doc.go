@@ -83,7 +83,7 @@
 //	written.go                   which blocks were written to a segment
 //	segmentcopy.go               which parts of a segment a mover reads
 //	segmentread.go unread.go     reading a segment, around its bad sectors; trying again later
-//	cold.go recompress.go        compressing cold blocks anew, eight at a time
+//	cold.go recompress.go pressure.go  compressing cold blocks anew, eight at a time; sooner for a resync
 //	tier.go flashscan.go drain.go  blocks that move between classes of devices, or leave a device
 //	drainroom.go                   the free segments that a drain needs before it begins
 //	trim.go                      freeing the blocks behind new ends, and of deleted volumes and snapshots

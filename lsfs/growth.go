@@ -26,15 +26,3 @@ func (g *growth) due(u usage, merged int64) bool {
 
 // begin notes that a pass begins.
 func (g *growth) begin(u usage, merged int64) { g.known, g.lowest = true, u.charged+merged }
-
-// room is what volumes without a reservation may still take.
-func (u *usage) room() int64 { return u.usable - u.charged - u.kept }
-
-// tightMin holds all the chunks that resyncs have under way.
-const tightMin = 128 << 20
-
-// tight returns true if the room may be gone soon after the next pass is due. A larger margin would delay resyncs that
-// fit without merging.
-func (u *usage) tight() bool {
-	return u.room() < min(max(2*u.usable/leastGrowth, tightMin), u.usable/2)
-}

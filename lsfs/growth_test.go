@@ -44,7 +44,7 @@ func TestDuplicatesFillPool(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const image, copies, run = 16000, 4, 50
 		r := newRig(t, 1, 128<<20)
-		r.opts = func(c *Config) { c.IndexBytes, c.Catalogue, c.ScrubInterval = 64<<10, dir, -1 }
+		r.opts = func(c *Config) { c.IndexBytes, c.Catalogue, c.ScrubInterval, c.ColdAfter = 64<<10, dir, -1, -1 }
 		r.configure()
 		s := r.start()
 		defer mustClose(t, s)
@@ -71,9 +71,9 @@ func TestDuplicatesFillPool(t *testing.T) {
 			t.Error("the pool was never full")
 		}
 		time.Sleep(2 * mergeTick)
-		if u := (core{s}).usage(); !u.tight() || s.Merge().Awaited {
-			t.Errorf("the pool has %d bytes of room and has stopped growing; a merge is awaited: %v", u.room(),
-				s.Merge().Awaited)
+		if u := (core{s}).usage(); !u.tight(leastGrowth/2) || s.SeekRoom() {
+			t.Errorf("the pool has %d bytes of room and has stopped growing; it seeks room: %v", u.room(),
+				s.SeekRoom())
 		}
 		mustCheck(t, s)
 	})

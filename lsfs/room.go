@@ -26,16 +26,16 @@ func (s *Store) Room() Room {
 		Free:    s.blank(),
 		Usable:  s.usable.Load(),
 		Kept:    s.kept(),
-		Whole:   s.wholeBytes(),
+		Whole:   wholeBytes(s.commitMax),
 	}
 	r.Garbage = max(0, r.Size-r.Free-s.segs.Live())
 	return r
 }
 
 // wholeBytes returns the bytes of blocks that fit into the commit of one operation, with their records.
-func (s *Store) wholeBytes() int64 {
+func wholeBytes(commitMax int64) int64 {
 	const each = dedup.BlockSize + format.BlockEntrySize
-	return min((s.commitMax-format.CommitHeaderSize-format.OpFixed)/each, opBlocksMax) * dedup.BlockSize
+	return min((commitMax-format.CommitHeaderSize-format.OpFixed)/each, opBlocksMax) * dedup.BlockSize
 }
 
 // blank returns the bytes in all segments that have not been written since they were free.

@@ -211,6 +211,16 @@ func (s *Store) WaitMerge(ctx context.Context) error { return s.rooms().merger.w
 // Merge returns the state of background deduplication. It is free.
 func (s *Store) Merge() MergeStatus { return s.rooms().merger.status() }
 
+// SeekRoom has a nearly full pool merge duplicates and pack segments without waiting for their time. It returns true
+// while that may free room. A caller that can wait stores nothing meanwhile, and calls again within a fifth of a
+// second. SeekRoom does no I/O.
+func (s *Store) SeekRoom() bool {
+	u, r := core{s}.usage(), s.rooms()
+	// A pass is due after a growth of 1 %, so twice that has to be left. Packing can begin at any moment, and is the
+	// last resort: it is slow, and makes reads dearer.
+	return u.tight(leastGrowth/2) && r.merger.hurry(u) || u.tight(1000) && r.coldness.hurry()
+}
+
 // Explain walks all maps while operations go on, and returns what uses the bytes of the pool. It may miss changes made
 // meanwhile; the parts add up to the pool as it is at the end. A pool of more than 16 Mi blocks is sampled; with exact
 // it is walked once for each 16 Mi blocks instead. progress, which may be nil, gets the part that is done, from 0 to

@@ -18,6 +18,17 @@ type usage struct {
 	zeros     int64 // blocks of zeros that were written since the store was opened
 }
 
+// room is what volumes without a reservation may still take.
+func (u *usage) room() int64 { return u.usable - u.charged - u.kept }
+
+// tightLeast holds the chunks that resyncs have under way, and what they bring in a tick of the cleaner.
+const tightLeast = 256 << 20
+
+// tight returns true if the room is less than a part of the pool, or less than tightLeast.
+func (u *usage) tight(divisor int64) bool {
+	return u.room() < min(max(u.usable/divisor, tightLeast), u.usable/2)
+}
+
 func (c core) usage() (u usage) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()

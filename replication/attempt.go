@@ -86,8 +86,9 @@ func (s *resync) callBulk(method wire.Method, head, data []byte) (link.Reply, er
 }
 
 // lacking has the replica compare so many blocks, and returns the ascending index of the blocks that it needs.
-func (s *resync) lacking(method wire.Method, head []byte, blocks int) ([]uint32, error) {
-	rep, err := s.callBulk(method, head, nil)
+// data is nil or rangeLocked.
+func (s *resync) lacking(method wire.Method, head, data []byte, blocks int) ([]uint32, error) {
+	rep, err := s.callBulk(method, head, data)
 	if err != nil {
 		return nil, err
 	}

@@ -98,7 +98,7 @@ func (s *resync) carry(j *chunkJob, live bool) error {
 	}
 	locked := live && j.snapshot == 0
 	j.room = chunkRooms.Get().(*chunkRoom)
-	if err := j.survey(j.room.fps[:j.end-j.start]); err != nil {
+	if err := j.survey(j.room.fps[:j.end-j.start], nil); err != nil {
 		return err
 	}
 	select {
@@ -124,7 +124,7 @@ func (s *resync) carry(j *chunkJob, live bool) error {
 		}
 		if !slices.Equal(now, j.sc.Fingerprints) || !j.current() {
 			j.keep()
-			if err := j.survey(now); err != nil {
+			if err := j.survey(now, rangeLocked); err != nil {
 				return err
 			}
 		}
@@ -137,14 +137,15 @@ func (s *resync) carry(j *chunkJob, live bool) error {
 	return nil
 }
 
-// survey asks which blocks of the chunk the replica lacks, and reads them.
-func (j *chunkJob) survey(fps []dedup.Fingerprint) (err error) {
+// survey asks which blocks of the chunk the replica lacks, and reads them. locked is nil or rangeLocked.
+func (j *chunkJob) survey(fps []dedup.Fingerprint, locked []byte) (err error) {
 	s := j.s
 	if err := j.source.Fingerprints(s.ctx, j.start, fps); err != nil {
 		return err
 	}
 	j.sc.Fingerprints, j.sc.Index, j.sc.Blocks = fps, nil, nil
-	if j.sc.Index, err = s.lacking(j.method(wire.SyncCompare, wire.SnapCompare), j.meta(), len(fps)); err != nil {
+	j.sc.Index, err = s.lacking(j.method(wire.SyncCompare, wire.SnapCompare), j.meta(), locked, len(fps))
+	if err != nil {
 		return err
 	}
 	if err := j.read(); err != nil {

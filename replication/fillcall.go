@@ -2,8 +2,8 @@ package replication
 
 import (
 	"errors"
-	"time"
 
+	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/replication/link"
 	"github.com/twinsan/twinsan/replication/wire"
 	"github.com/twinsan/twinsan/vol"
@@ -32,8 +32,8 @@ func (f *filling) serve(l *link.Link, h wire.Header, meta, data []byte, b *link.
 			l.ReplyError(h, link.ErrAbsent)
 			return
 		}
-		if (method == wire.SnapCompare || method == wire.SnapMissedCompare) && c.Meta().Inconsistent {
-			f.awaitMerge(l, attempt)
+		if f.mayWait(c, method, data) {
+			f.awaitRoom(l, attempt)
 		}
 		var out, outData []byte
 		var err error
@@ -67,6 +67,9 @@ func (f *filling) serve(l *link.Link, h wire.Header, meta, data []byte, b *link.
 		default:
 			out, outData, err = f.serveSnapshots(f.ctx, method, meta, data)
 		}
+		if errors.Is(err, lsfs.ErrNoSpace) {
+			f.outgrown.Store(true)
+		}
 		if err != nil && !errors.Is(err, link.ErrAgain) {
 			f.log.Warn("request of the owner failed", "peer", l.Peer, "method", int(method), "err", err)
 		}
@@ -79,17 +82,6 @@ func (f *filling) serve(l *link.Link, h wire.Header, meta, data []byte, b *link.
 		}
 		l.Reply(h, out, outData)
 	})
-}
-
-// mergePoll is how often a call that waits for room looks again.
-const mergePoll = 50 * time.Millisecond
-
-// awaitMerge delays the forging of a snapshot while the pool merges duplicates to make room (Y7). A forgery that finds
-// no room begins anew, so one with many duplicates would never end. The owner holds no range for such a call. It must
-// not be used in M3, where hosts wait for the forging.
-func (f *filling) awaitMerge(l *link.Link, attempt uint64) {
-	for f.pool.AwaitsMerge() && f.attempt.Load() == attempt && !l.Over().Load() && pause(f.ctx, mergePoll) {
-	}
 }
 
 // changesReplica returns true if a call changes this node's copy, relying on what the owner saw earlier

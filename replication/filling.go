@@ -23,6 +23,7 @@ type filling struct {
 	aside     aside
 	fallbacks *fallbacks
 	missed    *missed
+	outgrown  atomic.Bool // an attempt has found no room since the copy was last whole (Y15)
 
 	// A call that changes the copy holds mu shared across its I/O; begin takes it exclusively. mu is
 	// taken before all other locks.
@@ -183,6 +184,7 @@ func (f *filling) end(meta []byte) error {
 	})
 	if err == nil {
 		f.fallbacks.drop()
+		f.outgrown.Store(false)
 	}
 	return err
 }

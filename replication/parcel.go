@@ -147,7 +147,7 @@ func (s *resync) sendParcel(from origin, blocks []vol.BlockNo) error {
 		}
 		i = j
 	}
-	p.sc.Index, err = s.lacking(p.method(wire.MissedCompare, wire.SnapMissedCompare), p.meta(), len(blocks))
+	p.sc.Index, err = s.lacking(p.method(wire.MissedCompare, wire.SnapMissedCompare), p.meta(), nil, len(blocks))
 	if err != nil {
 		return err
 	}

@@ -33,9 +33,9 @@ type Pool interface {
 	// ReadFingerprint reads the stored form of a block; Data lies in buf.
 	ReadFingerprint(ctx context.Context, fp *dedup.Fingerprint, buf []byte) (dedup.Block, error)
 	Room() lsfs.Room
-	// AwaitsMerge returns true while the pool is nearly full, and may soon gain room by merging duplicates. It does
-	// no I/O.
-	AwaitsMerge() bool
+	// SeekRoom has a nearly full pool reduce its data further, and returns true while that may free room. It does no
+	// I/O.
+	SeekRoom() bool
 
 	Copy(id vol.ID) Copy // nil when this node has none
 	CreateCopy(ctx context.Context, id vol.ID, blocks uint64, replica ReplicaID) (Copy, error)
@@ -183,8 +183,6 @@ func appendOne(ctx context.Context, pool Pool, op *lsfs.Op) error {
 func Local(s *lsfs.Store) Pool { return localPool{s} }
 
 type localPool struct{ *lsfs.Store }
-
-func (p localPool) AwaitsMerge() bool { return p.Merge().Awaited }
 
 func (p localPool) Copy(id vol.ID) Copy {
 	if v := p.Volume(id); v != nil {

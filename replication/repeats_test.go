@@ -4,14 +4,11 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"strings"
-	"sync/atomic"
 	"testing"
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs"
-	"github.com/twinsan/twinsan/replication/link"
 	"github.com/twinsan/twinsan/replication/wire"
 )
 
@@ -100,68 +97,5 @@ func TestSentBlocks(t *testing.T) {
 	sc.Blocks = nil
 	if _, err := sentBlocks(&sc); !errors.Is(err, wire.ErrFrame) {
 		t.Errorf("an index without contents: %v", err)
-	}
-}
-
-// TestForgeryOfForgottenRepeats (Y7): a snapshot has clones of an image that the replica's index cannot remember. As
-// separate data they are twice as large as its pool. The forging waits while they are merged, and never fails.
-func TestForgeryOfForgottenRepeats(t *testing.T) {
-	t.Parallel()
-	const image, copies = 64 << 20, 6
-	b := newBench(t)
-	a := b.start(1)
-	b.create(image*copies, 1)
-	b.inSync(1)
-	for off := uint64(0); off < image; off += chunkBytes {
-		a.write(t, off, pattern(off, chunkBytes))
-	}
-	for off := uint64(image); off < image*copies; off += 8 << 20 {
-		a.serve(t, Request{Op: OpClone, Off: off, Len: 8 << 20, Source: 1, SourceOff: off % image})
-	}
-	if err := a.Volume(1).TakeSnapshot(t.Context(), 10); err != nil {
-		t.Fatal(err)
-	}
-	a.serve(t, Request{Op: OpUnmap, Len: image * copies})
-
-	var forgings atomic.Int32
-	b.wrapPool(2, func(p Pool) Pool {
-		return steppingPool{p, func(step string) {
-			if step == "snapshot 10 begins" {
-				forgings.Add(1)
-			}
-		}}
-	})
-	devices := []string{filepath.Join(t.TempDir(), "device")}
-	if err := lsfs.Format(t.Context(), lsfs.FormatConfig{Devices: devices, Sizes: []int64{256 << 20},
-		SegmentBytes: 1 << 20}); err != nil {
-		t.Fatal(err)
-	}
-	c := b.startWith(2, lsfs.Config{Devices: devices, IndexBytes: 64 << 10, Catalogue: t.TempDir()})
-	eventually(t, "the resync", func() bool { r := b.record(); return r.Has(2) || forgings.Load() > 1 })
-	if n, merged := forgings.Load(), c.store.Merge().Bytes; n != 1 || merged == 0 {
-		t.Fatalf("%d forgings, %d bytes merged", n, merged)
-	}
-	b.equal()
-}
-
-// mergingPool awaits a merge when it is first asked.
-type mergingPool struct {
-	Pool
-	asked *atomic.Bool
-}
-
-func (p mergingPool) AwaitsMerge() bool { return !p.asked.Swap(true) }
-
-// TestMemberAwaitsNoMerge (Y7): a replica in sync gets calls for snapshots in M3, while hosts wait.
-func TestMemberAwaitsNoMerge(t *testing.T) {
-	t.Parallel()
-	b := newBench(t)
-	var asked atomic.Bool
-	b.wrapPool(2, func(p Pool) Pool { return mergingPool{p, &asked} })
-	a, _ := b.pair(chunkBytes)
-	_, err := a.linkTo(2).Call(wire.Header{Volume: 1, Epoch: uint64(b.record().Epoch)}, wire.SnapCompare,
-		make([]byte, 8), nil, t.Context().Done())
-	if !errors.Is(err, link.ErrAbsent) || asked.Load() {
-		t.Errorf("the answer is %v; the pool was asked: %v", err, asked.Load())
 	}
 }

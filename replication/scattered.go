@@ -115,7 +115,7 @@ func (x *scattered) lacks(chunk uint32, all spotted) (lacking spotted, err error
 		return lacking, nil // copying the chunk meets the cause
 	}
 	index, err := s.lacking(x.method(wire.SyncCompare, wire.SnapCompare), wire.AppendSyncChunk(x.begin(nil), &sc),
-		len(all.blocks))
+		nil, len(all.blocks))
 	for _, i := range index {
 		lacking.blocks, lacking.spots = append(lacking.blocks, all.blocks[i]), append(lacking.spots, all.spots[i])
 	}

@@ -315,7 +315,7 @@ func (c *content) block(buf []byte) dedup.Block {
 	return dedup.Block{Fingerprint: c.fp, Encoding: c.enc, Sum: c.sum, Data: buf[:copy(buf, c.data)]}
 }
 
-func (s *store) AwaitsMerge() bool { return false }
+func (s *store) SeekRoom() bool { return false }
 
 func (s *store) Room() lsfs.Room {
 	return lsfs.Room{Size: 1 << 40, Free: 1 << 40, Usable: 1 << 40, Whole: 1 << 40}
