@@ -127,7 +127,7 @@ lint: format
 format:
 	$(GO) mod download
 	@bad=$$(gofmt -l $$(git ls-files --cached --others --exclude-standard '*.go')); if [ -n "$$bad" ]; then echo "not formatted (gofmt -w):"; echo "$$bad"; exit 1; fi
-	@git ls-files '*.go' | grep -v -e '\.pb\.go$$' -e '_test\.go$$' | xargs awk '{ line = $$0; gsub(/\t/, "    ", line) } length(line) > 120 { print FILENAME ":" FNR ": more than 120 columns"; bad = 1 } END { exit bad }'
+	@git ls-files --cached --others --exclude-standard '*.go' | grep -v -e '\.pb\.go$$' -e '_test\.go$$' | xargs awk '{ line = $$0; gsub(/\t/, "    ", line) } length(line) > 120 { print FILENAME ":" FNR ": more than 120 columns"; bad = 1 } END { exit bad }'
 
 ## unit: all tests of packages, with invariants checked
 unit:
