@@ -77,34 +77,35 @@ func TestDeletionLeavesTime(t *testing.T) {
 		}
 		eventually(t, "the first volume is given back", func() bool { return gone(1) })
 		mustCreate(t, s, 3, 100)
-		slow.Store(true)
-		seq := vol.Seq(0)
-		load := func(enough func() bool) (each, longest time.Duration) {
-			start, n := time.Now(), 0
-			for ; n == 0 || !enough(); n++ {
-				evict(s)
-				seq++
-				op := c.write(3, seq, vol.BlockNo(seq%100), noise(uint64(seq)))
-				before := time.Now()
-				c.must(op)
-				longest = max(longest, time.Since(before))
-			}
-			return time.Since(start) / time.Duration(n), longest
+		if err := s.checkpoint(); err != nil {
+			t.Fatal(err)
 		}
-		alone, _ := load(func() bool { return seq == 1000 })
+		synctest.Wait()
+		evict(s)
+		slow.Store(true)
 		if err := s.DeleteVolume(context.Background(), 2); err != nil {
 			t.Fatal(err)
 		}
-		left, falls := uint64(blocks), 0
-		beside, longest := load(func() bool {
+		// A write takes a flush, and may read pages of its own. One that takes longer has waited for the deletion.
+		const own = 5 * remoteTime
+		var waited time.Duration
+		start, left, falls := time.Now(), uint64(blocks), 0
+		for seq := vol.Seq(1); !gone(2); seq++ {
+			evict(s)
+			op := c.write(3, seq, vol.BlockNo(seq%100), noise(uint64(seq)))
+			before := time.Now()
+			c.must(op)
+			if took := time.Since(before); took > own {
+				waited += took
+			}
 			if n := s.Stats().ReclaimBlocks; n < left {
 				left, falls = n, falls+1
 			}
-			return gone(2)
-		})
-		t.Logf("a write takes %v, beside a deletion %v, the longest %v", alone, beside, longest)
-		if beside > 3*alone {
-			t.Errorf("a write takes %v, beside a deletion %v", alone, beside)
+		}
+		all := time.Since(start)
+		t.Logf("writes have waited for %d %% of %v", 100*waited/all, all)
+		if waited > all/2 {
+			t.Error("writes had less than half of the time")
 		}
 		if falls < 5 {
 			t.Errorf("what is still to come fell %d times", falls)
