@@ -123,11 +123,13 @@ lint: format
 	GOGC=400 GOMEMLIMIT=4GiB $(GO) run honnef.co/go/tools/cmd/staticcheck -tags invariants,e2e,simruntime $(PACKAGES)
 	$(GO) test ./tests/edges
 
+LIST_GO := git ls-files --cached --others --exclude-standard '*.go'
+
 # The part of lint that takes no time.
 format:
 	$(GO) mod download
-	@bad=$$(gofmt -l $$(git ls-files --cached --others --exclude-standard '*.go')); if [ -n "$$bad" ]; then echo "not formatted (gofmt -w):"; echo "$$bad"; exit 1; fi
-	@git ls-files --cached --others --exclude-standard '*.go' | grep -v -e '\.pb\.go$$' -e '_test\.go$$' | xargs awk '{ line = $$0; gsub(/\t/, "    ", line) } length(line) > 120 { print FILENAME ":" FNR ": more than 120 columns"; bad = 1 } END { exit bad }'
+	@bad=$$(gofmt -l $$($(LIST_GO))); if [ -n "$$bad" ]; then echo "not formatted (gofmt -w):"; echo "$$bad"; exit 1; fi
+	@$(LIST_GO) | grep -v -e '\.pb\.go$$' -e '_test\.go$$' | xargs awk '{ line = $$0; gsub(/\t/, "    ", line) } length(line) > 120 { print FILENAME ":" FNR ": more than 120 columns"; bad = 1 } END { exit bad }'
 
 ## unit: all tests of packages, with invariants checked
 unit:

@@ -116,12 +116,9 @@ func (k *coldness) step(may func() bool) {
 		return
 	}
 	for time.Since(start) < coldPart && may() {
-		n, ok := k.choose(before, done)
-		if !ok || !k.core.roomToClean(n) {
+		if !k.packOldest(before, done) {
 			break
 		}
-		k.mover.empty(n, toPack)
-		k.packed.Add(1)
 	}
 	k.next = start.Add((1 + rest) * time.Since(start))
 }
@@ -129,19 +126,27 @@ func (k *coldness) step(may func() bool) {
 // hurry has segments of any age packed for a moment. It returns true if that may free room. Any goroutine may call it.
 func (k *coldness) hurry() bool { return k.after >= 0 && k.pressure.ask() }
 
-// press packs segments of any age for one tick, without a rest. It leaves out those that are read much.
+// press packs segments of any age for one tick, without a rest. Warm segments stay as they are.
 func (k *coldness) press(may func() bool) {
 	for start := time.Now(); time.Since(start) < cleanTick && may() && !k.core.levels().low(); {
 		_, done := k.core.checkpoints()
-		n, ok := k.choose(math.MaxUint64, done)
-		if !ok || done < k.mover.packing.from.Load() || !k.core.roomToClean(n) {
-			k.pressure.note(false)
+		packed := k.mover.packing.from.Load() <= done && k.packOldest(math.MaxUint64, done)
+		k.pressure.note(packed)
+		if !packed {
 			return
 		}
-		k.mover.empty(n, toPack)
-		k.packed.Add(1)
-		k.pressure.note(true)
 	}
+}
+
+// packOldest packs the oldest cold segment. It returns false if there is none, or no room for its blocks.
+func (k *coldness) packOldest(before, done uint64) bool {
+	n, ok := k.choose(before, done)
+	if !ok || !k.core.roomToClean(n) {
+		return false
+	}
+	k.mover.empty(n, toPack)
+	k.packed.Add(1)
+	return true
 }
 
 // choose finds the oldest segment that is cold.

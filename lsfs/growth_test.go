@@ -71,7 +71,7 @@ func TestDuplicatesFillPool(t *testing.T) {
 			t.Error("the pool was never full")
 		}
 		time.Sleep(2 * mergeTick)
-		if u := (core{s}).usage(); !u.tight(leastGrowth/2) || s.SeekRoom() {
+		if u := (core{s}).usage(); !u.tight(mergeMargin) || s.SeekRoom() {
 			t.Errorf("the pool has %d bytes of room and has stopped growing; it seeks room: %v", u.room(),
 				s.SeekRoom())
 		}

@@ -6,7 +6,7 @@ import (
 )
 
 // pressure has segments packed before they are cold, while somebody waits for room. A new copy gets blocks without the
-// savings of groups, and may need a half more room than the pool that they come from.
+// savings of groups, and may need 50 % more room than in the pool that they come from.
 type pressure struct {
 	mu     sync.Mutex
 	asked  time.Time // when room was last asked for
@@ -44,7 +44,8 @@ func (p *pressure) on() bool {
 func (p *pressure) note(packed bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.spent = !packed; packed {
+	p.spent = !packed
+	if packed {
 		p.gained = time.Now()
 	}
 }

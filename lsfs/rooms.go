@@ -216,9 +216,7 @@ func (s *Store) Merge() MergeStatus { return s.rooms().merger.status() }
 // second. SeekRoom does no I/O.
 func (s *Store) SeekRoom() bool {
 	u, r := core{s}.usage(), s.rooms()
-	// A pass is due after a growth of 1 %, so twice that has to be left. Packing can begin at any moment, and is the
-	// last resort: it is slow, and makes reads dearer.
-	return u.tight(leastGrowth/2) && r.merger.hurry(u) || u.tight(1000) && r.coldness.hurry()
+	return u.tight(mergeMargin) && r.merger.hurry(u) || u.tight(packMargin) && r.coldness.hurry()
 }
 
 // Explain walks all maps while operations go on, and returns what uses the bytes of the pool. It may miss changes made

@@ -86,7 +86,7 @@ func TestDeletionLeavesTime(t *testing.T) {
 		if err := s.DeleteVolume(context.Background(), 2); err != nil {
 			t.Fatal(err)
 		}
-		// A write takes a flush, and may read pages of its own. One that takes longer has waited for the deletion.
+		// A write needs a flush and a few page reads. If it takes longer, it has waited for the deletion.
 		const own = 5 * remoteTime
 		var waited time.Duration
 		start, left, falls := time.Now(), uint64(blocks), 0

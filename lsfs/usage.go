@@ -21,6 +21,14 @@ type usage struct {
 // room is what volumes without a reservation may still take.
 func (u *usage) room() int64 { return u.usable - u.charged - u.kept }
 
+// Divisors of the usable size: with less room than that, SeekRoom merges or packs.
+const (
+	// A pass is due after the least growth, so twice that has to be left.
+	mergeMargin = leastGrowth / 2
+	// Packing can begin at any moment, and is the last resort: it is slow, and makes reads dearer.
+	packMargin = 1000
+)
+
 // tightLeast holds the chunks that resyncs have under way, and what they bring in a tick of the cleaner.
 const tightLeast = 256 << 20
 

@@ -17,9 +17,9 @@ var rangeLocked = []byte{1}
 // roomPoll is how often a call that waits for room looks again.
 const roomPoll = 50 * time.Millisecond
 
-// mayWait returns true for a call that should wait for room. In M3 hosts wait, and the copy is not mixed. What is
-// filled from nothing always waits: in a full pool the other copies would become stale. A copy that catches up takes
-// that risk once: if it is only overwritten, it fits the fullest pool.
+// mayWait returns true for a call that should wait for room. A consistent copy never waits: it gets these calls in M3,
+// while hosts wait. A new copy or a forging always does, because a full pool would make the other copies stale. A copy
+// that catches up waits only after it has found no room, because overwrites fit even into a full pool.
 func (f *filling) mayWait(c Copy, method wire.Method, data []byte) bool {
 	switch method {
 	case wire.SnapCompare, wire.SnapMissedCompare:
