@@ -27,30 +27,36 @@ import (
 // keptFiles are what a data node has in its directory, for whoever has the disk.
 type keptFiles struct {
 	seal []byte
-	id   struct {
-		UUID        string `json:"uuid"`
-		CAKey       []byte `json:"ca_key"`
-		Fingerprint []byte `json:"fingerprint"`
-	}
-	ca []byte // DER
+	id   keptIdentity
+	ca   []byte // DER
 }
 
-func (r *rig) keep(dir string) (k keptFiles) {
+type keptIdentity struct {
+	UUID        string `json:"uuid"`
+	CAKey       []byte `json:"ca_key"`
+	Fingerprint []byte `json:"fingerprint"`
+}
+
+func (r *rig) keep(dir string) keptFiles {
 	r.Helper()
-	read := func(name string) []byte {
-		b, err := os.ReadFile(filepath.Join(dir, name))
-		r.must(err, "read")
-		return b
-	}
-	k.seal = read("seal.key")
+	seal, err := os.ReadFile(filepath.Join(dir, "seal.key"))
+	r.must(err, "read")
+	ca, err := os.ReadFile(filepath.Join(dir, "ca.crt"))
+	r.must(err, "read")
+	block, _ := pem.Decode(ca)
+	return keptFiles{seal: seal, id: r.identity(dir), ca: block.Bytes}
+}
+
+// identity may be read at any moment. The seal key may not: it is wiped before the next one gets its name.
+func (r *rig) identity(dir string) keptIdentity {
+	r.Helper()
+	text, err := os.ReadFile(filepath.Join(dir, "cluster.json"))
+	r.must(err, "read")
 	var file struct {
-		Identity json.RawMessage `json:"identity"`
+		Identity keptIdentity `json:"identity"`
 	}
-	r.must(json.Unmarshal(read("cluster.json"), &file), "cluster.json")
-	r.must(json.Unmarshal(file.Identity, &k.id), "cluster.json")
-	block, _ := pem.Decode(read("ca.crt"))
-	k.ca = block.Bytes
-	return k
+	r.must(json.Unmarshal(text, &file), "cluster.json")
+	return file.Identity
 }
 
 // open opens a sealed secret as the product does; one may have the name of its key in front.
@@ -136,7 +142,7 @@ func TestRotateKeys(t *testing.T) {
 	r.cli("node", "evacuate", "c", "--wait")
 	r.cli("node", "remove", "c", "--yes")
 	r.must(lab.Until(r.ctx, 30*time.Second, func() error {
-		if after := r.keep(r.c.Node("c").Dir); len(after.id.CAKey) != 0 {
+		if after := r.identity(r.c.Node("c").Dir); len(after.CAKey) != 0 {
 			return errors.New("the removed node has its keys")
 		}
 		return nil
