@@ -457,6 +457,15 @@ func TestRollbackUnderTrim(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	s.committing.Go(s.committer) // after a slow flush no caller commits by itself
+	defer func() {
+		s.queue.mu.Lock()
+		s.queue.closed = true
+		s.queue.wake.Broadcast()
+		s.queue.mu.Unlock()
+		s.committing.Wait()
+		s.free()
+	}()
 	v := mustCreate(t, s, 1, 6000)
 	c := newClient(t, s)
 	for i, at := range []vol.BlockNo{0, 3000, 5500} {
@@ -496,7 +505,6 @@ func TestRollbackUnderTrim(t *testing.T) {
 		t.Fatalf("the tail ends at %d, %d mapped", v.tailEnd, v.mapped)
 	}
 	mustCheck(t, s)
-	s.free()
 }
 
 // TestSnapshotNoAllocation: a write into a volume with snapshots allocates nothing, and
