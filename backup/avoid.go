@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/twinsan/twinsan/compress"
 )
 
 const avoidFolder = "avoid/"
@@ -76,7 +78,7 @@ func (r *Repository) putAvoid(ctx context.Context, l *avoidList) error {
 	if err != nil {
 		return err
 	}
-	return r.store.Put(ctx, l.name, r.secrets.seal(nil, r.encoder.EncodeAll(b, nil), l.name, 0))
+	return r.store.Put(ctx, l.name, r.secrets.seal(nil, compress.New().Frame(b), l.name, 0))
 }
 
 // damagedFolder has a mark for each damaged pack, until Verify finds it whole or Prune has removed it.

@@ -5,6 +5,8 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
+
+	"github.com/twinsan/twinsan/compress"
 )
 
 // Part of the format, do not change.
@@ -54,7 +56,7 @@ func (r *Repository) manifest(b *Backup, m volumeMap) ([]byte, error) {
 	out = r.secrets.seal(out, head, name, partHead)
 	binary.LittleEndian.PutUint32(out[4:], uint32(len(out)-manifestHeader))
 	end := len(out)
-	out = r.secrets.seal(out, r.encoder.EncodeAll(appendMap(nil, m, &r.packs), nil), name, partMap)
+	out = r.secrets.seal(out, compress.New().Frame(appendMap(nil, m, &r.packs)), name, partMap)
 	binary.LittleEndian.PutUint32(out[8:], uint32(len(out)-end))
 	return out, nil
 }

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/twinsan/twinsan/compress"
 )
 
 const (
@@ -33,7 +35,7 @@ type packer struct {
 	next    uint32
 	sent    atomic.Uint64
 	// free has compressors, nil ones at first. compressed is called after each of their steps; see Writer.GiveWay.
-	free       chan *compressor
+	free       chan *compress.Compressor
 	compressed func(took time.Duration)
 	done       func(p *pack) error
 }
@@ -74,7 +76,7 @@ func (p *pack) reserve(more int) {
 func newPacker(ctx context.Context, fail context.CancelCauseFunc, r *Repository, run runID,
 	done func(*pack) error) *packer {
 	k := &packer{r: r, run: run, ctx: ctx, fail: fail, done: done,
-		buffers: make(chan []byte, uploads+1), free: make(chan *compressor, workers()+1),
+		buffers: make(chan []byte, uploads+1), free: make(chan *compress.Compressor, workers()+1),
 		compressed: func(time.Duration) {}}
 	for range cap(k.buffers) {
 		k.buffers <- nil
@@ -140,9 +142,10 @@ func (k *packer) add(p *pack, segment int, text []byte, prints []print, free fun
 		}
 		c := <-k.free
 		if c == nil {
-			c = newCompressor()
+			c = compress.New()
+			c.GiveWay = k.compressed
 		}
-		packed := c.compress(text, k.compressed)
+		packed := c.Frame(text)
 		free()
 		p.mu.Lock()
 		p.reserve(len(packed) + sealRoom)

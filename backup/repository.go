@@ -45,7 +45,6 @@ var (
 type Repository struct {
 	store   Store
 	secrets *secrets
-	encoder *zstd.Encoder
 	decoder *zstd.Decoder
 	packs   packs
 	tables  *lru[uint32, *packTable]
@@ -121,7 +120,6 @@ func Open(ctx context.Context, store Store, key Key) (*Repository, error) {
 		return nil, ErrKey
 	}
 	// Only wrong options cause errors.
-	r.encoder = newEncoder(workers())
 	if r.decoder, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(workers())); err != nil {
 		panic(err)
 	}
@@ -131,7 +129,7 @@ func Open(ctx context.Context, store Store, key Key) (*Repository, error) {
 // Same returns whether two repositories are one, perhaps reached in two ways.
 func (r *Repository) Same(other *Repository) bool { return r.secrets.names == other.secrets.names }
 
-// workersMax is how many segments are compressed at once. Each takes about 5 MiB, and a node has other work.
+// workersMax is how many segments are compressed at once. Each takes about 6 MiB, and a node has other work.
 const workersMax = 4
 
 func workers() int { return min(runtime.GOMAXPROCS(0), workersMax) }

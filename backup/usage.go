@@ -9,6 +9,8 @@ import (
 	mathbits "math/bits"
 
 	"github.com/zeebo/blake3"
+
+	"github.com/twinsan/twinsan/compress"
 )
 
 // usage says which segments and blocks of packs some backups need.
@@ -189,6 +191,7 @@ func (u *usage) shrunk(b []byte, pack uint32, id packID) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	compressor := compress.New()
 	for i, s := range t.segments {
 		used := u.count(pack, i)
 		if used == 0 {
@@ -204,7 +207,7 @@ func (u *usage) shrunk(b []byte, pack uint32, id packID) ([]byte, error) {
 			if text, err = u.needed(pack, i, text); err != nil {
 				return nil, err
 			}
-			sealed = u.r.secrets.seal(nil, u.r.encoder.EncodeAll(text, nil), name, i)
+			sealed = u.r.secrets.seal(nil, compressor.Frame(text), name, i)
 			s.blocks = used
 		}
 		s.extent = extent{uint32(len(n.buf) - packRoom), uint32(len(sealed))}

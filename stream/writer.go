@@ -8,8 +8,9 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/klauspost/compress/zstd"
 	"github.com/zeebo/blake3"
+
+	"github.com/twinsan/twinsan/compress"
 )
 
 // seenMax is the most blocks among which a Writer finds repeated content. Their table takes 40 MiB.
@@ -27,13 +28,12 @@ type Writer struct {
 	chain chain
 	size  uint64
 	// end is the end of the last range.
-	end    uint64
-	seen   []seen
-	zstd   *zstd.Encoder
-	pieces []Piece
-	buf    []byte
-	packed []byte
-	err    error
+	end        uint64
+	seen       []seen
+	compressor *compress.Compressor
+	pieces     []Piece
+	buf        []byte
+	err        error
 }
 
 // NewWriter begins a stream on w.
@@ -51,13 +51,7 @@ func NewWriter(w io.Writer, h Head) (*Writer, error) {
 }
 
 func newWriter(w io.Writer, h Head) *Writer {
-	// Only wrong options are errors.
-	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithWindowSize(PartMax),
-		zstd.WithEncoderConcurrency(1), zstd.WithEncoderCRC(false))
-	if err != nil {
-		panic(err)
-	}
-	return &Writer{w: w, size: h.Size, zstd: encoder}
+	return &Writer{w: w, size: h.Size, compressor: compress.New()}
 }
 
 // Resume reads an interrupted stream up to its last whole part. It returns a Writer that goes on behind it on w, the
@@ -185,8 +179,7 @@ func join(pieces []Piece, p Piece) []Piece {
 func (s *Writer) finish(offset, length uint64, pieces []Piece) error {
 	s.pieces = pieces
 	s.buf = appendPieces(s.buf[:0], pieces)
-	s.packed = s.zstd.EncodeAll(s.buf, s.packed[:0])
-	return s.send(frame{kind: kindPart, offset: offset, length: length, body: s.packed})
+	return s.send(frame{kind: kindPart, offset: offset, length: length, body: s.compressor.Frame(s.buf)})
 }
 
 func (s *Writer) send(f frame) error {

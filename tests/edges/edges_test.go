@@ -62,7 +62,8 @@ var allowed = map[string][]string{
 	"server/scsi": {"server/scsi/cdb", "replication", "vol"},
 
 	// It describes volumes like a stream, and names blocks by the same hash.
-	"backup": {"dedup", "stream", "durable"},
+	"backup": {"compress", "dedup", "stream", "durable"},
+	"stream": {"compress"},
 	// It reaches buckets as backups do.
 	"stream/objects": {"backup", "stream"},
 
