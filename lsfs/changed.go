@@ -1,6 +1,7 @@
 package lsfs
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -33,19 +34,12 @@ func (s *Store) ChangedRanges(ctx context.Context, from, to vol.ID, start vol.Bl
 		if err := ctx.Err(); err != nil {
 			return dst, vol.BlockNo(at), err
 		}
-		var d diff
-		var end uint64
 		full := cap(dst) == 0
-		d.missing = 0
 		s.mu.RLock()
-		a, b := s.holderOf(from), s.holderOf(to)
-		if b == nil || b.deleting || b.forging || from != 0 && (a == nil || a.deleting || a.forging) {
+		d, end, err := newDiff(s, from, to)
+		if err != nil {
 			s.mu.RUnlock()
-			return dst, vol.BlockNo(at), fmt.Errorf("changes from %d to %d: %w", from, to, ErrNoVolume)
-		}
-		d.s, d.to, end = s, b.mapTree, b.size.Load()
-		if a != nil {
-			d.from, d.fromEnd = a.mapTree, a.size.Load()
+			return dst, vol.BlockNo(at), err
 		}
 		for hold := 0; at < end && hold < extentHold && !full && d.missing == 0; hold++ {
 			steps++
@@ -76,6 +70,37 @@ func (s *Store) ChangedRanges(ctx context.Context, from, to vol.ID, start vol.Bl
 	}
 }
 
+// UnsharedChunks returns the chunks of the volume that may differ from those of a snapshot, without the annex: the two
+// maps have no common leaf for them. It reads no leaf. ErrNoVolume: one of the two is not here.
+func (v *Volume) UnsharedChunks(ctx context.Context, snapshot vol.ID) (chunks vol.Chunks, err error) {
+	s := v.s
+	for at, end := uint64(0), v.size.Load(); at < end; {
+		if err := cmp.Or(s.Failure(), ctx.Err()); err != nil {
+			return nil, err
+		}
+		s.mu.RLock()
+		d, _, err := newDiff(s, snapshot, v.id)
+		for hold := 0; err == nil && at < end && hold < emptyHold; hold++ {
+			a, b, next := d.leaves(at, end)
+			if d.missing != 0 {
+				break
+			}
+			if a != b {
+				chunks.Add(uint32(at>>chunkShift), uint32((next+ChunkBlocks-1)>>chunkShift))
+			}
+			at = next
+		}
+		s.mu.RUnlock()
+		if d.missing != 0 {
+			err = s.pg.Fault(d.missing, false)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return chunks, nil
+}
+
 func addChange(dst []Extent, x Extent) (_ []Extent, full bool) {
 	if n := len(dst); n > 0 && dst[n-1].Mapped == x.Mapped && dst[n-1].Same == x.Same {
 		dst[n-1].Blocks += x.Blocks
@@ -96,6 +121,19 @@ type diff struct {
 
 	same bool   // compare found the whole span alike
 	a, b []byte // if not: the two leaves, nil for a hole
+}
+
+// newDiff begins to compare two volumes or snapshots, and returns the size of to. from may be 0. The caller has
+// Store.mu while it uses the result.
+func newDiff(s *Store, from, to vol.ID) (d diff, end uint64, err error) {
+	a, b := s.holderOf(from), s.holderOf(to)
+	if b == nil || b.deleting || b.forging || from != 0 && (a == nil || a.deleting || a.forging) {
+		return d, 0, fmt.Errorf("changes from %d to %d: %w", from, to, ErrNoVolume)
+	}
+	if d.s, d.to = s, b.mapTree; a != nil {
+		d.from, d.fromEnd = a.mapTree, a.size.Load()
+	}
+	return d, b.size.Load(), nil
 }
 
 // pageAt returns the page of a tree at a level that covers block i, 0 if nothing is mapped there. above says that the
@@ -123,10 +161,9 @@ func (d *diff) pageAt(t pages.Tree, i uint64, level uint8) (id uint32, above boo
 	return id, false
 }
 
-// compare finds how far the maps are alike from block i on. If the leaves of i differ, it puts them into a and b.
-// done is false when a page is missing.
-func (d *diff) compare(i, end uint64) (next uint64, done bool) {
-	d.a, d.b, d.same = nil, nil, true
+// leaves returns the leaves of block i in the two maps, and the block up to which they count. If the maps share a page
+// on the way there, both are 0 and next is the end of that page's span. The result is void if it sets missing.
+func (d *diff) leaves(i, end uint64) (a, b uint32, next uint64) {
 	from := d.from
 	if d.fromEnd <= i {
 		from = pages.Tree{}
@@ -135,34 +172,39 @@ func (d *diff) compare(i, end uint64) (next uint64, done bool) {
 	}
 	for level := max(from.Height, d.to.Height, 1); level > 0; {
 		level--
-		a, aboveA := d.pageAt(from, i, level)
-		if d.missing != 0 {
-			return 0, false
+		var aboveA, aboveB bool
+		if a, aboveA = d.pageAt(from, i, level); d.missing != 0 {
+			break
 		}
-		b, aboveB := d.pageAt(d.to, i, level)
-		if d.missing != 0 {
-			return 0, false
+		if b, aboveB = d.pageAt(d.to, i, level); d.missing != 0 {
+			break
 		}
 		if a == b && !aboveA && !aboveB {
-			return min(end, pages.NextSpan(i, pages.WordShift+9*uint(level))), true
-		}
-		if level > 0 {
-			continue
-		}
-		d.same = false
-		for _, x := range [...]struct {
-			id   uint32
-			data *[]byte
-		}{{a, &d.a}, {b, &d.b}} {
-			if x.id != 0 {
-				if *x.data = d.s.pg.Data(x.id); *x.data == nil {
-					d.missing = x.id
-					return 0, false
-				}
-			}
+			return 0, 0, min(end, pages.NextSpan(i, pages.WordShift+9*uint(level)))
 		}
 	}
-	return min(end, pages.NextSpan(i, pages.WordShift)), true
+	return a, b, min(end, pages.NextSpan(i, pages.WordShift))
+}
+
+// compare finds how far the maps are alike from block i on. If the leaves of i differ, it puts them into a and b.
+// done is false when a page is missing.
+func (d *diff) compare(i, end uint64) (next uint64, done bool) {
+	a, b, next := d.leaves(i, end)
+	d.same = a == b
+	d.a, d.b = d.leaf(a), d.leaf(b)
+	return next, d.missing == 0
+}
+
+// leaf returns the content of a leaf; nil for 0, and if this page or an earlier one is missing.
+func (d *diff) leaf(id uint32) []byte {
+	if id == 0 || d.missing != 0 {
+		return nil
+	}
+	data := d.s.pg.Data(id)
+	if data == nil {
+		d.missing = id
+	}
+	return data
 }
 
 // run returns the longest run of one kind from block i on and before next. If it sets missing, the run ends before

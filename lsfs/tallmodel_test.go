@@ -287,6 +287,20 @@ func (f *forest) mustLead() {
 	}
 }
 
+// mustShare checks that a volume equals another image wherever their maps have common leaves.
+func (f *forest) mustShare(id vol.ID, p *tall) {
+	other, q := f.any()
+	unshared, err := f.s.Volume(id).UnsharedChunks(f.t.Context(), other)
+	f.must(err)
+	for _, blocks := range []map[uint64]uint64{p.at, q.at} {
+		for no := range blocks {
+			if no < p.size && p.at[no] != q.at[no] && !unshared.Has(uint32(no>>chunkShift)) {
+				f.t.Fatalf("block %d differs between %d and %d, and its chunk is not listed", no, id, other)
+			}
+		}
+	}
+}
+
 func (f *forest) mustMatch() {
 	f.t.Helper()
 	for _, id := range slices.Sorted(maps.Keys(f.vols)) {
@@ -294,6 +308,7 @@ func (f *forest) mustMatch() {
 		f.mustHold(id, v, p, 0, p.size)
 		f.mustHold(id, v, p, uint64(AnnexStart), annexEnd)
 		f.mustList(id, p)
+		f.mustShare(id, p)
 	}
 	for id, p := range f.snaps {
 		f.mustHold(id, f.s.Snapshot(id), p, 0, p.size)

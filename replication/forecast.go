@@ -93,7 +93,7 @@ func (s *resync) estimate(from vol.Seq) (int64, error) {
 	if c == nil {
 		return 0, ErrDeleted
 	}
-	chunks, err := c.ChangedChunks(s.ctx, from)
+	chunks, err := v.changedSince(s.ctx, c, from)
 	d := difference{chunks: chunks}
 	v.mu.Lock()
 	a := v.missed.away[s.peer]

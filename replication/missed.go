@@ -25,6 +25,8 @@ type missed struct {
 	last   vol.OpID            // newest operation in the lists
 	ended  []ReplicaID         // to be noted down: these are in sync, or gone
 
+	rollback rollback // at the owner, while replicas are away
+
 	disturbed atomic.Bool // the copy changes outside the stream: recent begins anew
 }
 
@@ -113,7 +115,19 @@ func (m *missed) follow(now Instant, r *Record, self NodeID, firm, opens vol.Seq
 
 func (m *missed) drop(id NodeID) {
 	m.away[id].free()
-	delete(m.away, id)
+	if delete(m.away, id); len(m.away) == 0 {
+		m.rollback = rollback{}
+	}
+}
+
+// earliest returns the operation after which the oldest list begins; false if no replica is away. Called with mu.
+func (m *missed) earliest() (since vol.Seq, away bool) {
+	for _, a := range m.away {
+		if !away || a.since < since {
+			since, away = a.since, true
+		}
+	}
+	return since, away
 }
 
 // brokeOff begins absence.later when a resync breaks off. seen is the replica's last acknowledgement. Called with mu,

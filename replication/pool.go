@@ -94,6 +94,8 @@ type Copy interface {
 	Extents(ctx context.Context, start, end vol.BlockNo, dst []lsfs.Extent) ([]lsfs.Extent, error)
 	// EmptyChunks returns those of the chunks that are holes. It may miss some.
 	EmptyChunks(ctx context.Context, chunks vol.Chunks) (vol.Chunks, error)
+	// UnsharedChunks returns the chunks that may differ from those of a snapshot, without the annex.
+	UnsharedChunks(ctx context.Context, snapshot vol.ID) (vol.Chunks, error)
 	// Meta and SetMeta read and change the replica's position and state; changes are durable on return.
 	Meta() lsfs.Meta
 	SetMeta(ctx context.Context, m lsfs.Meta) error

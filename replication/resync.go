@@ -198,7 +198,7 @@ func (s *resync) differs(c Copy, pos *wire.Position, from vol.Seq, theirs vol.Ch
 	if u != nil {
 		theirs, unsent, seen = u.chunks, u.listed, u.seen
 	}
-	fresh, err := c.ChangedChunks(s.ctx, seen)
+	fresh, err := s.v.changedSince(s.ctx, c, seen)
 	if err != nil {
 		return d, err
 	}

@@ -2,9 +2,11 @@ package replication
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/twinsan/twinsan/lsfs"
+	"github.com/twinsan/twinsan/vol"
 )
 
 // failingRollbacks is a pool in which each rollback fails with err.
@@ -47,6 +49,63 @@ func TestFailedRollback(t *testing.T) {
 			b.inSync(1, 2)
 			if b.record().Epoch == epoch {
 				t.Error("the replica was not struck")
+			}
+			b.equal()
+		})
+	}
+}
+
+// TestMissedRollback (Y16): a replica that has missed rollbacks compares the chunks that these have undone, and those
+// that were written while it was away. An owner that has started since then compares all of them.
+func TestMissedRollback(t *testing.T) {
+	const chunks = 64
+	for name, c := range map[string]struct {
+		to       []vol.ID // 10 is older than the absence; 11 is taken in it
+		restart  bool
+		compared int // each write that is undone counts twice: a leaf of the map leads to two chunks
+	}{
+		"to an older snapshot":      {to: []vol.ID{10}, compared: 8},
+		"to a missed snapshot":      {to: []vol.ID{11}, compared: 5},
+		"back and forth":            {to: []vol.ID{10, 10, 11}, compared: 8},
+		"before the owner restarts": {to: []vol.ID{10}, restart: true, compared: chunks + 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			b := newBench(t)
+			next := b.watch("resync-started")
+			nodes, start, leave := b.listing(chunks * chunkBytes)
+			a, seed := nodes[1], uint64(0)
+			write := func(off uint64) {
+				seed++
+				a.write(t, off, pattern(seed, blockSize))
+			}
+			must := func(err error) {
+				t.Helper()
+				if err != nil {
+					t.Fatal(err)
+				}
+			}
+			for chunk := range uint64(chunks) {
+				write(chunk * chunkBytes)
+			}
+			must(a.Volume(1).TakeSnapshot(t.Context(), 10))
+			write(4 * chunkBytes)
+			leave(2)
+			write(10 * chunkBytes)
+			must(a.do(&Request{Op: OpClone, Off: AnnexOff, Len: blockSize, Source: 1}))
+			must(a.Volume(1).TakeSnapshot(t.Context(), 11))
+			write(20 * chunkBytes)
+			for _, id := range c.to {
+				must(a.Volume(1).RollBack(t.Context(), id))
+			}
+			write(30 * chunkBytes)
+			if c.restart {
+				b.stop(1, a)
+				start(1, false)
+			}
+			text := next(func() { start(2, false) })
+			if want := fmt.Sprintf(": %d MiB to compare", c.compared); !strings.Contains(text, want) {
+				t.Errorf("%s; want%s", text, want)
 			}
 			b.equal()
 		})

@@ -83,6 +83,9 @@ type ordering interface {
 	// vouched returns nil if data read in the given term is current (R1, R3).
 	vouched(term uint64) error
 	regrow(ctx context.Context, c Copy) error
+	// foreseeRollback and keepRollback note what a rollback changes, for the replicas that are away (Y16).
+	foreseeRollback(ctx context.Context, c Copy, snapshot vol.ID) *rollback
+	keepRollback(r rollback, term uint64)
 }
 
 // await runs f on a goroutine of the node and waits for it. If ctx ends first f continues, and its
@@ -254,14 +257,20 @@ func (s *snapshots) RollBackIf(ctx context.Context, id vol.ID, may func() error)
 		if x := s.pool.Snapshot(id); c == nil || x == nil || x.Volume() != s.id {
 			return ErrNoSnapshot
 		}
+		missed := s.of.foreseeRollback(ctx, c, id) // it takes time, so the checks follow it
 		if err := may(); err != nil {
 			return err
 		}
 		if err := c.AdmitRollback(id); err != nil {
 			return fmt.Errorf("%w: %w", ErrNoSpace, err)
 		}
-		if _, err := s.order(h, lsfs.OpRollback, id); err != nil {
+		op, err := s.order(h, lsfs.OpRollback, id)
+		if err != nil {
 			return err
+		}
+		if missed != nil {
+			missed.at = op.Seq
+			s.of.keepRollback(*missed, h.term)
 		}
 		return s.of.regrow(s.ctx, c) // no request continues before the copy has its size again
 	})

@@ -41,9 +41,17 @@ func (w *world) restartedAlone(dark bool) {
 // notesLost: an owner that is alone loses its notes in a restart. Its new list begins after writes that the other node
 // missed, and has another block of the same chunk.
 func (w *world) notesLost() {
+	w.missLongAgo()
+	w.clients[0].pinned(1, w.clients[0].regs[1][0], time.Minute)
+	w.revive(2)
+	w.mend(func() {})
+}
+
+// missLongAgo has node 2 miss writes to the first chunk. Then node 1 starts anew, with a list that begins after them.
+func (w *world) missLongAgo() {
 	const recentOps = 4096 // a list without notes begins so many operations before the process
 	c := w.clients[0]
-	late, early, elsewhere := c.regs[1][0], c.regs[1][1:runBlocks], c.regs[1][runBlocks]
+	early, elsewhere := c.regs[1][1:runBlocks], c.regs[1][runBlocks]
 	c.pinned(1, elsewhere, time.Minute)
 	w.killReplica()
 	for _, reg := range early { // several, because a host may write zeros
@@ -56,9 +64,6 @@ func (w *world) notesLost() {
 	w.books[1].lose()
 	w.revive(1)
 	w.await("node 1 owns", func() bool { return w.serves(1) })
-	c.pinned(1, late, time.Minute)
-	w.revive(2)
-	w.mend(func() {})
 }
 
 // refill kills node 2, has a host write to all its blocks, and starts node 2 again.

@@ -93,6 +93,36 @@ func (w *world) snapshotDeleted() {
 	w.mend(func() {})
 }
 
+// rollbackMissed: a replica misses a rollback that undoes writes which it has. Then it misses writes in other chunks,
+// and a rollback that keeps these.
+func (w *world) rollbackMissed() {
+	c := w.clients[0]
+	write := func(regs []*register) {
+		for _, reg := range regs { // several, because a host may write zeros
+			c.pinned(1, reg, time.Minute)
+		}
+	}
+	newest := func() vol.ID { return slices.Max(w.court.listed(true)) }
+	w.take(1)
+	write(c.regs[1][:runBlocks])
+	w.killReplica()
+	w.rollBack(newest())
+	write(c.regs[1][runBlocks:])
+	w.take(1)
+	w.rollBack(newest())
+	w.revive(2)
+	w.mend(func() {})
+}
+
+// rollbackAfterRestart: a replica misses a rollback of an owner whose list lacks the first missed writes.
+func (w *world) rollbackAfterRestart() {
+	w.missLongAgo()
+	w.take(1)
+	w.rollBack(slices.Max(w.court.listed(true)))
+	w.revive(2)
+	w.mend(func() {})
+}
+
 // rolledBackUnder: a volume is rolled back while a command reads the rest of a block that it
 // changes in part.
 func (w *world) rolledBackUnder() {

@@ -122,6 +122,8 @@ var scenarios = []scenario{
 	{name: "a volume that is given away by another node", nodes: 2, play: (*world).givenByAnother},
 	{name: "a snapshot is deleted while a replica is away", nodes: 2, play: (*world).snapshotDeleted},
 	{name: "a rollback under a command that reads", nodes: 2, play: (*world).rolledBackUnder},
+	{name: "rollbacks while a replica is away", nodes: 2, lists: true, play: (*world).rollbackMissed},
+	{name: "a rollback late in a long absence", nodes: 2, lists: true, play: (*world).rollbackAfterRestart},
 	{name: "groups of what is being written", nodes: 2, play: (*world).groupsOfWritten, volumes: 2},
 	{name: "a move while the volume is frozen", nodes: 2, play: (*world).moveWhileFrozen},
 	{name: "a snapshot that its caller gives up", nodes: 2, play: (*world).snapshotGivenUp},

@@ -523,6 +523,25 @@ func (c *localCopy) EmptyChunks(_ context.Context, chunks vol.Chunks) (empty vol
 	return empty, err
 }
 
+func (c *localCopy) UnsharedChunks(_ context.Context, snapshot vol.ID) (vol.Chunks, error) {
+	c.s.look()
+	c.s.meddle()
+	var list []uint32
+	err := c.with(func(v *diskVolume) error {
+		x := c.s.disk.snaps[snapshot]
+		if x == nil {
+			return lsfs.ErrNoVolume
+		}
+		for no := range vol.BlockNo(v.blocks) {
+			if v.at[no] != x.at[no] {
+				list = append(list, uint32(no/wire.ChunkBlocks))
+			}
+		}
+		return nil
+	})
+	return vol.ChunksOf(list...), err
+}
+
 // Meta is in RAM, also where the store has failed.
 func (c *localCopy) Meta() lsfs.Meta {
 	c.s.mu.Lock()

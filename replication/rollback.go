@@ -1,0 +1,56 @@
+package replication
+
+import (
+	"context"
+
+	"github.com/twinsan/twinsan/vol"
+)
+
+// rollback is what the owner knows about the newest rollback that replicas have missed (Y16). A rollback gives every
+// chunk its number (C7), so afterwards the versions no longer tell which chunks these replicas have right.
+type rollback struct {
+	since, at vol.Seq    // it covers the operations after since, up to the rollback at; zero: none
+	chunks    vol.Chunks // all that these have changed
+}
+
+// changedSince returns the chunks that the operations after since may have changed in the owner's copy. If a rollback
+// is among them that the owner knows nothing about, these are all chunks.
+func (v *Volume) changedSince(ctx context.Context, c Copy, since vol.Seq) (vol.Chunks, error) {
+	v.mu.Lock()
+	r := v.missed.rollback
+	v.mu.Unlock()
+	if since < r.since || r.at <= since {
+		return c.ChangedChunks(ctx, since)
+	}
+	later, err := c.ChangedChunks(ctx, r.at)
+	return later.Union(r.chunks), err
+}
+
+// foreseeRollback finds out what the replicas that are away will lack after a rollback to a snapshot. The whole volume
+// is locked. It returns nil if no replica is away, or if the copy cannot be read.
+func (v *Volume) foreseeRollback(ctx context.Context, c Copy, snapshot vol.ID) *rollback {
+	v.mu.Lock()
+	since, away := v.missed.earliest()
+	v.mu.Unlock()
+	if !away || v.regrow(ctx, c) != nil { // a smaller copy names no chunk behind its end
+		return nil
+	}
+	written, err := v.changedSince(ctx, c, since)
+	if err != nil {
+		return nil
+	}
+	undone, err := c.UnsharedChunks(ctx, snapshot)
+	if err != nil {
+		return nil
+	}
+	return &rollback{since: since, chunks: written.Union(undone)}
+}
+
+// keepRollback keeps what foreseeRollback has found, when the rollback has committed in a term.
+func (v *Volume) keepRollback(r rollback, term uint64) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if v.term == term && len(v.missed.away) > 0 {
+		v.missed.rollback = r
+	}
+}
