@@ -90,6 +90,7 @@ func TestMissedRollback(t *testing.T) {
 			}
 			must(a.Volume(1).TakeSnapshot(t.Context(), 10))
 			write(4 * chunkBytes)
+			b.inSync(1, 2) // a busy machine may have struck the replica
 			leave(2)
 			write(10 * chunkBytes)
 			must(a.do(&Request{Op: OpClone, Off: AnnexOff, Len: blockSize, Source: 1}))
@@ -110,4 +111,32 @@ func TestMissedRollback(t *testing.T) {
 			b.equal()
 		})
 	}
+}
+
+// TestRollbackOfAnotherHistory (Y16): the replica that has missed a rollback is promoted by force, so the numbers up to
+// that rollback are given out again. The former owner must not take them for the operations that it knew.
+func TestRollbackOfAnotherHistory(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	nodes, start, leave := b.listing(8 * chunkBytes)
+	a := nodes[1]
+	if err := a.Volume(1).TakeSnapshot(t.Context(), 10); err != nil {
+		t.Fatal(err)
+	}
+	leave(2)
+	for i := range uint64(50) {
+		a.write(t, 0, pattern(i, blockSize))
+	}
+	if err := a.Volume(1).RollBack(t.Context(), 10); err != nil {
+		t.Fatal(err)
+	}
+	b.promote()
+	start(2, false)
+	b.inSync(1, 2)
+	nodes[2].moveTo(t, 1)
+	leave(2)
+	a.write(t, 5*chunkBytes, pattern(99, blockSize))
+	start(2, false)
+	b.inSync(1, 2)
+	b.equal()
 }
