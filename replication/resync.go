@@ -163,6 +163,9 @@ func (s *resync) whole() error {
 		nil); err != nil {
 		return err
 	}
+	if err := s.awaitLease(); err != nil {
+		return err
+	}
 	if err := s.join(); err != nil {
 		return err
 	}
@@ -255,6 +258,28 @@ func (s *resync) transfer(c Copy, from vol.Seq, d difference) error {
 	}
 	return s.copyChunks(c, chunks, true)
 }
+
+// awaitLease waits until the replica grants this owner a lease (M4). A short resync after a long cut ends before that.
+// In the in-sync set, such a replica would hold up all hosts (L1), and take the owner for silent (M2).
+func (s *resync) awaitLease() error {
+	v := s.v
+	for end := v.node.now().After(v.node.timing.Lease); ; {
+		now := v.node.now()
+		v.mu.Lock()
+		grants := v.g.Grants(now, s.peer)
+		v.mu.Unlock()
+		switch {
+		case grants:
+			return nil
+		case end < now:
+			return errNoLease
+		case !pause(s.ctx, 5*time.Millisecond):
+			return s.ctx.Err()
+		}
+	}
+}
+
+var errNoLease = errors.New("it grants no lease: it may be cut off from the quorum, and not know the volume's owner")
 
 // join proposes the replica for the in-sync set as soon as it has everything (M4). From the start of
 // join nothing is acknowledged without the replica, because it may own the volume once the record names

@@ -40,6 +40,9 @@ func (g *Machine) Lease() Instant {
 	return until
 }
 
+// Grants returns true if a lease from peer is valid, whether or not peer is in the in-sync set.
+func (g *Machine) Grants(now Instant, peer NodeID) bool { return now < g.peer(peer).grantUntil }
+
 // Grant handles a beacon in which peer claims the volume in epoch, and returns whether its lease is
 // granted (L1). fresh is false for a peer that does not hear us (L3). A candidate grants nothing (M2),
 // and no node grants an epoch below its promise (W2).

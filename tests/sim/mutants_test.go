@@ -76,6 +76,7 @@ var mutants = []struct{ name, rule string }{
 	{"M3-unable", "a new owner that cannot activate keeps the volume, and strikes the good copies"},
 	{"M4-joining", "operations are acknowledged without a replica that is about to be proposed"},
 	{"M4-level", "a replica is proposed before it has everything"},
+	{"M4-lease", "a replica is proposed before it grants a lease"},
 	{"M4-stream", "a resync goes on although its stream broke"},
 	{"M4-stale-rid", "the record takes in another replica or process than was filled"},
 	{"M5", "a restarted owner serves in its old epoch"},

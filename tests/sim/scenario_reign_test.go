@@ -157,6 +157,25 @@ func (w *world) brokenWhileTakenIn() {
 	w.mend(func() {})
 }
 
+// backFromCut: a replica is cut off for longer than it waits for an owner, and has little to catch up with. So it is
+// equal before it has taken a beacon.
+func (w *world) backFromCut() {
+	reg := w.clients[0].regs[1][0]
+	for i := range time.Duration(12) {
+		heal := w.cutOff(2, 1)
+		w.clients[0].pinned(1, reg, time.Minute)
+		time.Sleep(2*time.Second + i*370*time.Millisecond)
+		heal()
+		w.await("both in sync", w.healthy)
+		time.Sleep(time.Second)
+		if w.court.record(1).Owner != 1 {
+			w.fail("M4: a replica that has just come back takes over from an owner that is well")
+			return
+		}
+	}
+	w.mend(func() {})
+}
+
 // beaconsOfDeposed: an owner is deposed and does not learn of it. A replica goes on
 // hearing it, and has to notice that its successor has died.
 func (w *world) beaconsOfDeposed() {
