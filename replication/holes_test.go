@@ -20,9 +20,9 @@ func (n *testNode) unmap(t *testing.T, off, length uint64) {
 	}
 }
 
-// TestHolesAreNotCompared (Y13): a thin volume is rolled back while a replica is away. Only the chunks of leaves with
-// data are compared, the snapshot that the replica has missed included. The replica's versions tell of the rollback all
-// the same: a third copy may have data in those holes.
+// TestHolesAreNotCompared (Y13): a thin volume is rolled back while a replica is away, and its owner starts anew. Only
+// the chunks of leaves with data are compared, the snapshot that the replica has missed included. The replica's versions
+// tell of the rollback all the same: a third copy may have data in those holes.
 func TestHolesAreNotCompared(t *testing.T) {
 	t.Parallel()
 	const chunks = 1000
@@ -41,6 +41,8 @@ func TestHolesAreNotCompared(t *testing.T) {
 	if err := v.RollBack(t.Context(), 50); err != nil {
 		t.Fatal(err)
 	}
+	b.stop(1, nodes[1])
+	start(1, false)
 	if text := next(func() { start(2, false) }); !strings.Contains(text, " 4 chunks compared") {
 		t.Error(text)
 	}
@@ -76,6 +78,8 @@ func TestLengthOfClears(t *testing.T) {
 	if err := v.RollBack(t.Context(), 50); err != nil {
 		t.Fatal(err)
 	}
+	b.stop(1, nodes[1]) // it forgets which chunks the rollback has changed (Y16)
+	start(1, false)
 	start(2, false)
 	b.inSync(1, 2)
 	var got []uint32

@@ -92,6 +92,7 @@ func TestMissedRollback(t *testing.T) {
 			write(4 * chunkBytes)
 			b.inSync(1, 2) // a busy machine may have struck the replica
 			leave(2)
+			left := a.pool.Copy(1).Meta().Durable.Seq
 			write(10 * chunkBytes)
 			must(a.do(&Request{Op: OpClone, Off: AnnexOff, Len: blockSize, Source: 1}))
 			must(a.Volume(1).TakeSnapshot(t.Context(), 11))
@@ -107,6 +108,11 @@ func TestMissedRollback(t *testing.T) {
 			text := next(func() { start(2, false) })
 			if want := fmt.Sprintf(": %d MiB to compare", c.compared); !strings.Contains(text, want) {
 				t.Errorf("%s; want%s", text, want)
+			}
+			// A third copy may have left in between, so a chunk that was changed back needs a new version too.
+			changed, err := nodes[2].pool.Copy(1).ChangedChunks(t.Context(), left)
+			if err != nil || changed.Count() != c.compared {
+				t.Errorf("chunks %v of the replica have a new version (%v)", changed, err)
 			}
 			b.equal()
 		})
