@@ -279,8 +279,6 @@ func (s *resync) awaitLease() error {
 	}
 }
 
-var errNoLease = errors.New("it grants no lease: it may be cut off from the quorum, and not know the volume's owner")
-
 // join proposes the replica for the in-sync set as soon as it has everything (M4). From the start of
 // join nothing is acknowledged without the replica, because it may own the volume once the record names
 // it (DURABLE). This depends on the stream. Whatever breaks the stream also ends this resync under the

@@ -31,6 +31,7 @@ const vainShare = 20
 var (
 	errNoStream   = errors.New("it does not receive new writes")
 	errLinkBreaks = errors.New("the connection to it breaks")
+	errNoLease    = errors.New("it grants no lease: without the quorum it may not know who owns the volume")
 )
 
 // setback says why an attempt ended with err. It returns nil if the replica is not the reason: the reign is over, or

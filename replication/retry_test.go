@@ -162,3 +162,40 @@ func TestPauseAfterForgings(t *testing.T) {
 		}
 	}
 }
+
+// TestReplicaWithoutLease (M4): a replica does not learn from the quorum that the volume has another owner, so it grants
+// the new one no lease. It is struck, and stays out until it knows. The operator is told that its resyncs fail.
+func TestReplicaWithoutLease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBench(t)
+		b.inVirtualTime()
+		b.members = []NodeID{1, 2, 3}
+		_, start, _ := b.onDisks(3)
+		a, _ := b.pairBy(start, 1<<20)
+		c := start(3)
+		defer b.stopAll()
+		b.addReplica(3, ReplicaID{3})
+		b.inSync(1, 2, 3)
+		b.court.reach(2, false)
+		b.court.mu.Lock()
+		told := b.court.notify[2]
+		delete(b.court.notify, 2)
+		b.court.mu.Unlock()
+		a.moveTo(t, 3)
+		b.inSync(1, 3)
+		epoch := b.record().Epoch
+		time.Sleep(time.Minute)
+		if r := b.record(); r.Epoch != epoch {
+			t.Errorf("the in-sync set has changed %d times", r.Epoch-epoch)
+		}
+		if c.Volume(1).Status().Replicas[1].Obstacle == nil {
+			t.Error("the status names no obstacle")
+		}
+		b.court.reach(2, true)
+		b.court.mu.Lock()
+		b.court.notify[2] = told
+		b.court.tell(2)
+		b.court.mu.Unlock()
+		b.inSync(1, 2, 3)
+	})
+}
