@@ -31,9 +31,8 @@ func (w *world) touch(until time.Time, nodes ...replication.NodeID) {
 	}
 }
 
-// ails reports whether a node or its links have a fault, or had one since a moment before then. Called with the
-// court's mutex.
-func (w *world) ails(id replication.NodeID, then time.Time) bool {
+// ails reports whether a node or its links have a fault, or had one after since. Called with the court's mutex.
+func (w *world) ails(id replication.NodeID, since time.Time) bool {
 	if p, _ := w.processAt(id); p == nil || p.isPaused() || w.replaced.Load() == uint32(id) {
 		return true
 	}
@@ -51,7 +50,7 @@ func (w *world) ails(id replication.NodeID, then time.Time) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return away || cut(&w.court.ctl) || w.court.lossy > 0 || w.slow[id] > 0 || w.drags[id] > 0 ||
-		then.Sub(w.touched[id]) < lingers
+		w.touched[id].After(since)
 }
 
 // proposal is a change, and when it was proposed first. A node repeats it until it knows the outcome (M7), perhaps long
@@ -72,15 +71,28 @@ func (c *court) firstProposed(ch *replication.Change) time.Time {
 	return time.Now()
 }
 
+// excusedSince returns from when on a fault of a node may be the cause of a change that strikes it. A resync between
+// the two nodes shows that earlier faults are over. Called with the court's mutex.
+func (c *court) excusedSince(ch *replication.Change, id replication.NodeID) time.Time {
+	since, j := c.firstProposed(ch).Add(-lingers), c.joined[ch.Volume]
+	if between := j.By == ch.By && j.Grow == id || j.By == id && j.Grow == ch.By; between && since.Before(j.first) {
+		return j.first
+	}
+	return since
+}
+
 // struckFor checks a change that takes nodes out of the in-sync set. Called with the court's mutex.
 func (w *world) struckFor(old *replication.Record, ch *replication.Change) {
+	if ch.Grow != 0 {
+		w.court.joined[ch.Volume] = proposal{*ch, w.court.firstProposed(ch)}
+	}
 	if !w.causes || !slices.ContainsFunc([]string{"silent", "no progress", "gone", "refuses"}, func(s string) bool {
 		return strings.Contains(ch.Reason, s)
 	}) {
 		return
 	}
 	for _, id := range old.InSync {
-		if !slices.Contains(ch.InSync, id) && !w.ails(id, w.court.firstProposed(ch)) {
+		if !slices.Contains(ch.InSync, id) && !w.ails(id, w.court.excusedSince(ch, id)) {
 			w.fail("M1, M2: node %d strikes node %d from the in-sync set of volume %d (%s), and nothing is the "+
 				"matter with that or its links", ch.By, id, ch.Volume, ch.Reason)
 		}

@@ -32,6 +32,7 @@ type court struct {
 	reigns    map[vol.ID]vol.Epoch        // the epoch in which the owner of now began to own
 	snaps     map[vol.ID]*snapshotRecord
 	proposed  []proposal
+	joined    map[vol.ID]proposal           // the newest change that took a replica in
 	ids       int                           // of snapshots that were handed out
 	copies    int                           // that were added
 	catch     func(replication.Change) bool // from a scenario: the change stays undecided and unanswered
@@ -40,7 +41,7 @@ type court struct {
 func newCourt(w *world) *court {
 	return &court{w: w, witnessUp: true, records: map[vol.ID]*replication.Record{},
 		starts: map[replication.NodeID]replication.Incarnation{}, reigns: map[vol.ID]vol.Epoch{},
-		snaps: map[vol.ID]*snapshotRecord{}}
+		snaps: map[vol.ID]*snapshotRecord{}, joined: map[vol.ID]proposal{}}
 }
 
 // decide applies one change, and checks that the previous owner does not serve at that instant: its
