@@ -1,5 +1,5 @@
-// Package compress makes the zstd frames of backups and exports. Their checksums and seals cover the compressed bytes,
-// and a frame may be read first when the volume is gone. So each frame is decoded once before it is used.
+// Package compress makes the zstd frames of backups and exports. Their checksums and seals cover only the compressed
+// bytes, so a wrong frame would show first in a restore. Therefore each frame is decoded once before it is used.
 package compress
 
 import (
