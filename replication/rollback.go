@@ -13,8 +13,8 @@ type rollback struct {
 	chunks    vol.Chunks // all that these have changed
 }
 
-// changedSince returns the chunks that the operations after since may have changed in the owner's copy. If a rollback
-// is among them that the owner knows nothing about, these are all chunks.
+// changedSince returns the chunks that the operations after since may have changed in the owner's copy. After a
+// rollback that the owner has not noted, these are all chunks (Y16).
 func (v *Volume) changedSince(ctx context.Context, c Copy, since vol.Seq) (vol.Chunks, error) {
 	v.mu.Lock()
 	r := v.missed.rollback
@@ -26,8 +26,8 @@ func (v *Volume) changedSince(ctx context.Context, c Copy, since vol.Seq) (vol.C
 	return later.Union(r.chunks), err
 }
 
-// foreseeRollback finds out what the replicas that are away will lack after a rollback to a snapshot. The whole volume
-// is locked. It returns nil if no replica is away, or if the copy cannot be read.
+// foreseeRollback finds out what the replicas that are away will lack after a rollback to a snapshot (Y16). The whole
+// volume is locked. It returns nil if no replica is away, or if the copy cannot be read.
 func (v *Volume) foreseeRollback(ctx context.Context, c Copy, snapshot vol.ID) *rollback {
 	v.mu.Lock()
 	since, away := v.missed.earliest()
