@@ -95,7 +95,8 @@ func addExtent(dst []Extent, blocks uint64, mapped bool) (_ []Extent, full bool)
 	return append(dst, Extent{Blocks: blocks, Mapped: mapped}), false
 }
 
-// emptyHold is how many leaves, or empty parts of the map, EmptyChunks looks up under one hold of the lock.
+// emptyHold is how many leaves, or larger parts of the map, EmptyChunks and UnsharedChunks look up under one hold of
+// the lock.
 const emptyHold = 1024
 
 // EmptyChunks returns those of the chunks that are holes. It reads no leaf of the map, so it misses a hole that shares

@@ -70,7 +70,7 @@ func (g *Machine) Pass(now Instant) bool {
 		return false
 	}
 	for _, n := range g.withoutOwner() {
-		if p := g.peer(n); now < p.grantUntil && !p.failed {
+		if g.Grants(now, n) && !g.peer(n).failed {
 			g.passAt = now.After(passEvery)
 			g.propose(now, Change{Owner: n, InSync: g.rec.InSync, Reason: "the new owner cannot serve"})
 			return true
