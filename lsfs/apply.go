@@ -19,7 +19,7 @@ func (s *state) apply(r format.Record, held bool, from uint64, cut func(done uin
 	switch r.Kind {
 	case format.RecordUnmap, format.RecordClear, format.RecordTrim:
 		return s.applyUnmap(r, from, cut)
-	case format.RecordClone:
+	case format.RecordClone, format.RecordReclone:
 		return s.applyClone(r, from, cut)
 	case format.RecordSnapshot, format.RecordRollback, format.RecordFrom, format.RecordForge, format.RecordSeal:
 		if err := s.require(r); err != nil {

@@ -31,7 +31,7 @@ func (b *backlog) count(r format.Record) {
 	switch r.Kind {
 	case format.RecordWrite, format.RecordCopy:
 		b.blocks.Add(int64(r.Op().Count))
-	case format.RecordClone:
+	case format.RecordClone, format.RecordReclone:
 		b.blocks.Add(int64(r.Op().Count / clonedPerBlock))
 	}
 }

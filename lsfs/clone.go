@@ -24,7 +24,7 @@ type clone struct {
 	most          uint64 // the most blocks in a slice
 }
 
-// cloneOf reads a clone record. The caller has Store.mu.
+// cloneOf reads the record of a clone or a reclone. The caller has Store.mu.
 func (s *state) cloneOf(r format.Record) (c clone, err error) {
 	c.h, c.most = r.Op(), s.portions.clone
 	if c.v, err = s.target(r.Kind, c.h); err != nil {
@@ -151,7 +151,9 @@ func (s *state) applyClone(r format.Record, from uint64, cut func(done uint64) e
 		c.pieces(a, b, func(a, b uint64) { s.clonePiece(&c, a, b) })
 		s.stamp(c.v, a, b, c.h.Seq)
 		if done += b - a; done == c.count {
-			c.v.meta.Durable = vol.OpID{Epoch: vol.Epoch(c.h.Epoch), Seq: vol.Seq(c.h.Seq)}
+			if r.Kind == format.RecordClone {
+				c.v.meta.Durable = vol.OpID{Epoch: vol.Epoch(c.h.Epoch), Seq: vol.Seq(c.h.Seq)}
+			}
 			s.mu.Unlock()
 			return nil
 		}

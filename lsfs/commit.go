@@ -106,7 +106,7 @@ func (s *Store) look(op *Op) (aim, error) {
 func (s *Store) stageRecord(to *aim, op *Op, at []byte, refuse bool) error {
 	head := format.OpHead{Volume: uint64(op.Volume), Epoch: uint64(op.ID.Epoch), Seq: uint64(op.ID.Seq)}
 	switch op.Kind {
-	case OpWrite, OpCopy, OpUnmap, OpClear, OpClone:
+	case OpWrite, OpCopy, OpUnmap, OpClear, OpClone, OpReclone:
 		head.Start, head.Count = uint64(op.Start), op.Count
 	case OpState:
 		head.Count = uint32(len(op.State))
@@ -119,7 +119,7 @@ func (s *Store) stageRecord(to *aim, op *Op, at []byte, refuse bool) error {
 	switch op.Kind {
 	case OpState:
 		copy(at[format.OpFixed:], op.State)
-	case OpClone:
+	case OpClone, OpReclone:
 		format.PutSource(at, uint64(op.Source), uint64(op.SourceStart))
 	case OpSnapshot, OpRollback:
 		format.PutSnapshot(at, uint64(op.Snapshot))
@@ -137,7 +137,7 @@ func (s *Store) stageRecord(to *aim, op *Op, at []byte, refuse bool) error {
 	if err != nil {
 		return err
 	}
-	if op.Kind == OpClone {
+	if op.Kind.clones() {
 		return s.stageClone(r, op.Admitted, refuse)
 	}
 	return s.require(r)

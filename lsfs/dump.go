@@ -205,7 +205,8 @@ func (d *dumper) segments(each bool) {
 var recordNames = map[format.RecordKind]string{
 	format.RecordWrite: "write", format.RecordUnmap: "unmap", format.RecordEpoch: "epoch", format.RecordState: "state",
 	format.RecordCopy: "copy", format.RecordClear: "clear", format.RecordClone: "clone",
-	format.RecordCreate: "create", format.RecordDelete: "delete", format.RecordGone: "gone",
+	format.RecordReclone: "reclone", format.RecordCreate: "create",
+	format.RecordDelete: "delete", format.RecordGone: "gone",
 	format.RecordResize: "resize", format.RecordTrim: "trim", format.RecordMeta: "meta",
 	format.RecordSnapshot: "snapshot", format.RecordRollback: "rollback", format.RecordShed: "shed",
 	format.RecordFrom: "from", format.RecordForge: "forge", format.RecordSeal: "seal",
@@ -277,7 +278,7 @@ func (d *dumper) record(r format.Record) {
 		h := r.Op()
 		fmt.Fprintf(d.w, "    %s: volume %d blocks %d+%d, epoch %d seq %d\n", name, h.Volume, h.Start, h.Count, h.Epoch,
 			h.Seq)
-	case format.RecordClone:
+	case format.RecordClone, format.RecordReclone:
 		h := r.Op()
 		from, start := r.Source()
 		fmt.Fprintf(d.w, "    %s: volume %d blocks %d+%d from volume %d block %d, epoch %d seq %d\n", name, h.Volume,

@@ -626,6 +626,9 @@ func (d *driver) op(m *site, id vol.ID) (*Op, *siteVolume) {
 		src := m.vols[from]
 		srcStart, n := d.place(src, rng.IntN(3) == 0, n)
 		op.Kind, op.Start, op.Count, op.Source, op.SourceStart = OpClone, start, uint32(n), from, srcStart
+		if k == 17 {
+			op.Kind = OpReclone
+		}
 		i, at := partOf(srcStart)
 		v.put(start, slices.Clone(src.part[i].blocks[at:at+uint64(n)]), op.ID.Seq)
 	case k == 18:

@@ -129,7 +129,7 @@ func (s *state) detachable(leaf uint32) bool {
 
 // detaches says whether the first or the last leaf of a write or an unmap is detachable. Its scan has held the pages.
 func (s *state) detaches(v *Volume, op *Op) bool {
-	if s.pg.YoungerPages() == 0 || !op.changesBlocks() || op.Kind == OpClone {
+	if s.pg.YoungerPages() == 0 || !op.changesBlocks() || op.Kind.clones() {
 		return false
 	}
 	s.mu.RLock()

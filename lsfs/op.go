@@ -45,16 +45,21 @@ const (
 	// OpClear is to OpUnmap what OpCopy is to OpWrite. Every chunk that it touches gets the version ID.Seq, also one
 	// that was a hole before.
 	OpClear OpKind = 9
+	// OpReclone is to OpClone what OpCopy is to OpWrite. It takes whatever the source has at its place in the log, so
+	// the source may change meanwhile.
+	OpReclone OpKind = 10
 )
 
 // Aside says whether operations of this kind stand outside the stream of their volume, without a number of their own.
-func (k OpKind) Aside() bool { return k == OpCopy || k == OpClear }
+func (k OpKind) Aside() bool { return k == OpCopy || k == OpClear || k == OpReclone }
 
-// fills and empties say whether operations of this kind replace a range by the blocks that they bring, or by holes.
+// fills, empties and clones say whether operations of this kind replace a range by the blocks that they bring, by
+// holes, or by another range.
 func (k OpKind) fills() bool   { return k == OpWrite || k == OpCopy }
 func (k OpKind) empties() bool { return k == OpUnmap || k == OpClear }
+func (k OpKind) clones() bool  { return k == OpClone || k == OpReclone }
 
-// ClonedBlocksMax bounds the blocks of one OpClone: 64 MiB.
+// ClonedBlocksMax bounds the blocks of one OpClone or OpReclone: 64 MiB.
 const ClonedBlocksMax = 16 << 10
 
 // Extent is a run of blocks that are all mapped, or all holes.
@@ -100,7 +105,7 @@ type Op struct {
 	Sole    bool
 	Refused error
 
-	Source      vol.ID // OpClone: a volume or a snapshot
+	Source      vol.ID // OpClone, OpReclone: a volume or a snapshot
 	SourceStart vol.BlockNo
 	Snapshot    vol.ID // OpSnapshot, OpRollback
 
@@ -123,7 +128,7 @@ type Op struct {
 
 // changesBlocks says whether the operation changes the map of a volume block by block.
 func (op *Op) changesBlocks() bool {
-	return op.Kind.fills() || op.Kind.empties() || op.Kind == OpClone
+	return op.Kind.fills() || op.Kind.empties() || op.Kind.clones()
 }
 
 // touched is the number of identities that the operation may change.

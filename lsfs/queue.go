@@ -130,7 +130,7 @@ func (s *Store) inspect(op *Op) {
 			fail("unmap of nothing")
 			return
 		}
-	case OpClone:
+	case OpClone, OpReclone:
 		if op.Count == 0 || ClonedBlocksMax < op.Count {
 			fail("clone of %d blocks", op.Count)
 			return

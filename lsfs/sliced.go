@@ -18,7 +18,7 @@ var errClaimed = errors.New("the operation waits for room")
 
 // sliced says whether an operation is applied in slices.
 func (op *Op) sliced(most *portions) bool {
-	return op.Kind.empties() && uint64(op.Count) > most.unmap || op.Kind == OpClone && uint64(op.Count) > most.clone
+	return op.Kind.empties() && uint64(op.Count) > most.unmap || op.Kind.clones() && uint64(op.Count) > most.clone
 }
 
 // reachOf bounds the pages of identities that a slice changes, when all that it needs is held.

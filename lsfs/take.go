@@ -69,9 +69,9 @@ func (s *Store) take() {
 func batchTarget(segs *disks.Segments) int64 { return min(commitTarget, int64(segs.Bytes)/4) }
 
 // alone says whether an operation gets a commit of its own. Operations that are applied in slices do: a checkpoint may
-// be cut between two of them.
+// be cut between two of them. So does a reclone, because nobody keeps other operations away from its source.
 func (op *Op) alone(most *portions) bool {
-	return op.sliced(most) || op.Kind == opTask && op.task.alone() || op.Kind == OpRollback
+	return op.sliced(most) || op.Kind == opTask && op.task.alone() || op.Kind == OpRollback || op.Kind == OpReclone
 }
 
 // claims says whether an operation changes its volumes as a whole. All operations of a batch are staged before the

@@ -169,10 +169,12 @@ func sampleRecords() []byte {
 	copy(r[OpFixed:], "state")
 	b = append(b, r...)
 	h.Count = 512
-	r = make([]byte, CloneSize)
-	PutOp(r, RecordClone, &h, CloneSize)
-	PutSource(r, 7, 1<<35)
-	b = append(b, r...)
+	for _, k := range []RecordKind{RecordClone, RecordReclone} {
+		r = make([]byte, OpSize(k, 0, 0))
+		PutOp(r, k, &h, len(r))
+		PutSource(r, 7, 1<<35)
+		b = append(b, r...)
+	}
 	h.Count = 2
 	for _, k := range []RecordKind{RecordSnapshot, RecordRollback} {
 		r = make([]byte, OpSize(k, 0, 0))
@@ -222,7 +224,7 @@ func useRecord(r Record) error {
 		_ = r.State()
 	case RecordUnmap, RecordClear, RecordEpoch:
 		_ = r.Op()
-	case RecordClone:
+	case RecordClone, RecordReclone:
 		if v, start := r.Source(); v != binary.LittleEndian.Uint64(r.Body[40:]) ||
 			start != binary.LittleEndian.Uint64(r.Body[48:]) {
 			return errors.New("two readings of one source")
@@ -306,7 +308,7 @@ func TestRecords(t *testing.T) {
 				t.Fatalf("%+v", m)
 			}
 		}
-		if r.Kind == RecordClone {
+		if r.Kind == RecordClone || r.Kind == RecordReclone {
 			if v, start := r.Source(); v != 7 || start != 1<<35 || r.Op() != (OpHead{1, 2, 3, 4, 512}) {
 				t.Fatalf("clone of %d at %d, %+v", v, start, r.Op())
 			}
@@ -328,7 +330,7 @@ func TestRecords(t *testing.T) {
 		kinds = append(kinds, r.Kind)
 		rest = more
 	}
-	want := []RecordKind{RecordWrite, RecordUnmap, RecordClear, RecordEpoch, RecordState, RecordClone,
+	want := []RecordKind{RecordWrite, RecordUnmap, RecordClear, RecordEpoch, RecordState, RecordClone, RecordReclone,
 		RecordSnapshot, RecordRollback, RecordFrom, RecordShed, RecordForge, RecordSeal, RecordCreate, RecordDelete,
 		RecordGone, RecordResize, RecordTrim, RecordMeta, RecordMove, RecordMerge, RecordPages, RecordRoot}
 	if !reflect.DeepEqual(kinds, want) {

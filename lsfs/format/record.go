@@ -11,12 +11,12 @@ import (
 //
 //	0  kind u8, reserved [3], bytes u32 (of the whole record)
 //
-// and goes on by its kind. Operations of a volume (kinds 1 to 9, the numbers of lsfs.OpKind):
+// and goes on by its kind. Operations of a volume (kinds 1 to 10, the numbers of lsfs.OpKind):
 //
 //	 8  volume u64, epoch u64, sequence u64, start u64
 //	40  count u32, reserved u32
-//	48  write, copy: count block entries; state: count bytes; clone: source volume u64, first source block u64;
-//	    snapshot, rollback: snapshot u64
+//	48  write, copy: count block entries; state: count bytes; clone, reclone: source volume u64, first source
+//	    block u64; snapshot, rollback: snapshot u64
 //
 // A block entry of 56 bytes has everything that the store knows of a block after the write:
 //
@@ -66,6 +66,7 @@ const (
 	RecordSnapshot RecordKind = 7
 	RecordRollback RecordKind = 8
 	RecordClear    RecordKind = 9
+	RecordReclone  RecordKind = 10
 	RecordCreate   RecordKind = 16
 	RecordDelete   RecordKind = 17
 	RecordGone     RecordKind = 18
@@ -87,7 +88,7 @@ const (
 	recordPrefix = 8
 	// OpFixed is the size of an operation record without its entries.
 	OpFixed = 48
-	// CloneSize is the size of a clone record.
+	// CloneSize is the size of a clone or reclone record.
 	CloneSize = OpFixed + 16
 	// SnapshotSize is the size of a snapshot or rollback record.
 	SnapshotSize = OpFixed + 8
@@ -108,7 +109,7 @@ func OpSize(kind RecordKind, count, stateBytes int) int {
 		return OpFixed + count*BlockEntrySize
 	case RecordState:
 		return OpFixed + stateBytes
-	case RecordClone:
+	case RecordClone, RecordReclone:
 		return CloneSize
 	case RecordSnapshot, RecordRollback:
 		return SnapshotSize
@@ -142,7 +143,7 @@ func NextRecord(b []byte) (r Record, rest []byte, err error) {
 	exact := true
 	switch r.Kind {
 	case RecordWrite, RecordUnmap, RecordEpoch, RecordState, RecordCopy, RecordClone, RecordSnapshot, RecordRollback,
-		RecordClear:
+		RecordClear, RecordReclone:
 		want = OpFixed - recordPrefix
 		if have >= want {
 			count := uint64(le.Uint32(r.Body[32:]))
@@ -151,7 +152,7 @@ func NextRecord(b []byte) (r Record, rest []byte, err error) {
 				want += count * BlockEntrySize
 			case RecordState:
 				want += count
-			case RecordClone:
+			case RecordClone, RecordReclone:
 				want = CloneSize - recordPrefix
 			case RecordSnapshot, RecordRollback:
 				want = SnapshotSize - recordPrefix
