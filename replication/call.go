@@ -68,7 +68,7 @@ func (n *Node) serveCall(l *link.Link, h wire.Header, meta, data []byte) error {
 		return nil
 	case wire.SyncStart, wire.SyncCompare, wire.SyncApply, wire.SyncEnd, wire.Digests, wire.Changed, wire.StateSum,
 		wire.SnapList, wire.SnapDrop, wire.SnapForge, wire.SnapCompare, wire.SnapApply, wire.SnapSeal, wire.SnapDigests,
-		wire.MissedCompare, wire.MissedApply, wire.SnapMissedCompare, wire.SnapMissedApply, wire.Clear:
+		wire.MissedCompare, wire.MissedApply, wire.SnapMissedCompare, wire.SnapMissedApply, wire.Clear, wire.Reclone:
 		v.copy.filling.serve(l, h, meta, data, b)
 	case wire.Mapped:
 		l.ReplyError(h, errors.ErrUnsupported)

@@ -94,6 +94,7 @@ func (v *Volume) clone(r *Request) error {
 		v.node.works.put(w)
 		return err
 	}
+	v.missed.noteClone(&w.op, &src.missed)
 	wait := v.sequenceInside(w)
 	unlockBoth(v, src)
 	v.node.Kick()

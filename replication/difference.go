@@ -22,6 +22,26 @@ type difference struct {
 // blocks returns the number of blocks to look at.
 func (d *difference) blocks() int { return d.chunks.Count()*wire.ChunkBlocks + d.listedBlocks() }
 
+// work returns the progress that a resync makes with d, and with the holes and clones that were taken out of it.
+func (d *difference) work(holes vol.Chunks, clones cloneList) int64 {
+	return int64(d.blocks()+holes.Count())*blockSize + int64(clones.chunks().Count())*recloneWork
+}
+
+// all returns the chunks that differ in any way.
+func (d *difference) all() vol.Chunks {
+	var listed vol.Chunks
+	for _, x := range d.listed {
+		listed.Add(x.chunk, x.chunk+1)
+	}
+	return d.chunks.Union(listed)
+}
+
+// remove leaves chunks out.
+func (d *difference) remove(chunks vol.Chunks) {
+	d.chunks = d.chunks.Without(chunks)
+	d.listed = slices.DeleteFunc(d.listed, func(x chunkBlocks) bool { return chunks.Has(x.chunk) })
+}
+
 func (d *difference) listedBlocks() (n int) {
 	for i := range d.listed {
 		n += d.listed[i].blocks.count()

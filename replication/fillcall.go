@@ -56,6 +56,8 @@ func (f *filling) serve(l *link.Link, h wire.Header, meta, data []byte, b *link.
 			out, err = f.apply(f.ctx, c, c.Blocks(), f.id, c.Meta().Inconsistent, meta, data)
 		case wire.Clear:
 			outData, err = f.clear(c, meta, data)
+		case wire.Reclone:
+			out, outData, err = f.reclone(c, meta)
 		case wire.SyncEnd:
 			err = f.end(meta)
 		case wire.Changed:
@@ -88,8 +90,8 @@ func (f *filling) serve(l *link.Link, h wire.Header, meta, data []byte, b *link.
 // in the same attempt.
 func changesReplica(m wire.Method) bool {
 	switch m {
-	case wire.SyncApply, wire.MissedApply, wire.Clear, wire.SyncEnd, wire.SnapDrop, wire.SnapForge, wire.SnapApply,
-		wire.SnapMissedApply, wire.SnapSeal:
+	case wire.SyncApply, wire.MissedApply, wire.Clear, wire.Reclone, wire.SyncEnd, wire.SnapDrop, wire.SnapForge,
+		wire.SnapApply, wire.SnapMissedApply, wire.SnapSeal:
 		return true
 	}
 	return false

@@ -135,6 +135,23 @@ func (f *filling) lacks(ctx context.Context, want, have []dedup.Fingerprint) []b
 	return wire.AppendNeed(nil, wire.Header{}, firstOfEach(missing, want))[wire.HeaderLen:]
 }
 
+// replace stores the operations that build makes for whole chunks, and returns these chunks. With live, it leaves out
+// the chunks that the stream has changed.
+func (f *filling) replace(chunks vol.Chunks, live bool, build func(vol.Chunks) []*work) (vol.Chunks, error) {
+	for {
+		asked := chunks.Count()
+		err := f.aside.store(f.ctx, build(chunks), func() bool {
+			if live {
+				chunks = f.missed.untouched(chunks)
+			}
+			return chunks.Count() == asked
+		})
+		if chunks.Count() == asked {
+			return chunks, err
+		}
+	}
+}
+
 // compareAll makes the owner compare the whole copy, unless it does so already. An unreadable metadata
 // page leads to other chunks as well, and damage is rarely alone.
 func (f *filling) compareAll() error {

@@ -103,5 +103,6 @@ func (s *resync) estimate(from vol.Seq) (int64, error) {
 		d.narrowByList(&v.mu, &a.changed, c.Blocks())
 	}
 	holes := s.takeHoles(&d, c)
-	return int64(d.blocks()+holes.Count())*blockSize + s.missedWork(c, from).sum(), err
+	clones := s.takeClones(&d, from, nil)
+	return d.work(holes, clones) + s.missedWork(c, from).sum(), err
 }

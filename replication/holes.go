@@ -2,7 +2,6 @@ package replication
 
 import (
 	"encoding/binary"
-	"slices"
 
 	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/replication/wire"
@@ -29,13 +28,8 @@ func (s *resync) takeHoles(d *difference, c Copy) vol.Chunks {
 	if !s.v.node.clearHoles.Load() {
 		return nil
 	}
-	var listed vol.Chunks
-	for _, x := range d.listed {
-		listed.Add(x.chunk, x.chunk+1)
-	}
-	holes := holesOf(s.ctx, c, d.chunks.Union(listed))
-	d.chunks = d.chunks.Without(holes)
-	d.listed = slices.DeleteFunc(d.listed, func(x chunkBlocks) bool { return holes.Has(x.chunk) })
+	holes := holesOf(s.ctx, c, d.all())
+	d.remove(holes)
 	return holes
 }
 
@@ -81,19 +75,10 @@ func (f *filling) clear(c Copy, meta, data []byte) (cleared []byte, err error) {
 		return nil, wire.ErrFrame
 	}
 	version, live, blocks := vol.Seq(binary.LittleEndian.Uint64(meta)), c.Meta().Inconsistent, c.Blocks()
-	chunks = existing(chunks, blocks)
-	for {
-		asked := chunks.Count()
-		err := f.aside.store(f.ctx, f.clearWorks(chunks, blocks, version), func() bool {
-			if live {
-				chunks = f.missed.untouched(chunks)
-			}
-			return chunks.Count() == asked
-		})
-		if chunks.Count() == asked {
-			return appendChunks(chunks, wire.MaxData), err
-		}
-	}
+	chunks, err = f.replace(existing(chunks, blocks), live, func(chunks vol.Chunks) []*work {
+		return f.clearWorks(chunks, blocks, version)
+	})
+	return appendChunks(chunks, wire.MaxData), err
 }
 
 // clearWorks builds an operation for each run of chunks, in a copy of so many blocks.

@@ -36,6 +36,7 @@ type absence struct {
 	began   Instant // when this owner found the replica out of sync
 	since   vol.Seq // every block that an operation after this one has changed is in changed
 	changed blockSet
+	clones  cloneList     // some of these changes (Y17)
 	past    chan struct{} // closed when extend has made the list begin earlier; nil: it need not
 
 	// The part that notes has yet to write down: the whole list if rewrite is set, else news.
@@ -73,6 +74,21 @@ func (m *missed) note(op *lsfs.Op) {
 		if m.noted && s != (span{}) && !a.rewrite {
 			a.news = append(a.news, s)
 			a.rewrite = len(a.news) == newsMost
+		}
+	}
+}
+
+// noteClone records a clone that is about to be sequenced. source belongs to the volume that it clones from. Called
+// with the mutexes of both volumes.
+func (m *missed) noteClone(op *lsfs.Op, source *missed) {
+	r := cloneRun{start: op.Start, end: op.Start + vol.BlockNo(op.Count), source: op.Source, from: op.SourceStart}
+	for id, a := range m.away {
+		var earlier cloneList
+		if b := source.away[id]; b != nil {
+			earlier = b.clones
+		}
+		for _, part := range earlier.trace(r) {
+			a.clones.add(part)
 		}
 	}
 }
@@ -153,6 +169,7 @@ func (a *absence) endLater() {
 
 func (a *absence) free() {
 	a.changed.free()
+	a.clones = nil
 	a.endLater()
 }
 

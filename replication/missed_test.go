@@ -122,6 +122,7 @@ func (b *bench) listing(size uint64) (nodes []*testNode, start func(id NodeID, f
 		nodes[id].SendMissed()
 		nodes[id].SendSparse()
 		nodes[id].ClearHoles()
+		nodes[id].Reclone()
 	}
 	start(1, true)
 	start(2, true)

@@ -111,6 +111,7 @@ type features struct {
 	sendMissed atomic.Bool // see SendMissed
 	sendSparse atomic.Bool // see SendSparse
 	clearHoles atomic.Bool // see ClearHoles
+	reclone    atomic.Bool // see Reclone
 	doors      atomic.Bool // see OpenDoors
 }
 

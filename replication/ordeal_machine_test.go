@@ -264,6 +264,7 @@ func (p *process) allowFeatures(all bool) {
 		p.SendMissed()
 		p.SendSparse()
 		p.ClearHoles()
+		p.Reclone()
 		p.OpenDoors()
 	}
 }

@@ -146,7 +146,7 @@ func (s *resync) whole() error {
 	if err != nil {
 		return err
 	}
-	if err := s.transfer(c, from.Seq, d); err != nil {
+	if err := s.transfer(c, from.Seq, d, theirs); err != nil {
 		return err
 	}
 	if err := s.awaitLost(c); err != nil {
@@ -223,16 +223,18 @@ func (s *resync) differs(c Copy, pos *wire.Position, from vol.Seq, theirs vol.Ch
 }
 
 // transfer makes the replica's copy equal to ours where it may differ since the common point from. The live stream is
-// open (Y3).
-func (s *resync) transfer(c Copy, from vol.Seq, d difference) error {
+// open (Y3). theirs are the replica's changed chunks.
+func (s *resync) transfer(c Copy, from vol.Seq, d difference, theirs vol.Chunks) error {
 	v := s.v
 	var holes vol.Chunks
+	var clones cloneList
 	if from < s.mirrored { // else their new version would leave no trace (Y1)
 		holes = s.takeHoles(&d, c)
+		clones = s.takeClones(&d, from, theirs)
 	}
 	s.unforged = s.missedWork(c, from)
 	s.presume(0)
-	s.expect(int64(d.blocks()+holes.Count())*blockSize + s.unforged.sum())
+	s.expect(d.work(holes, clones) + s.unforged.sum())
 	v.log.Info("resync starts", "peer", s.peer, "from", from, "chunks", d.chunks.Count(), "holes", holes.Count())
 	if s.news() {
 		text := fmt.Sprintf("volume %d: node %d is filled from operation %d on: ", v.id, s.peer, from) +
@@ -240,9 +242,13 @@ func (s *resync) transfer(c Copy, from vol.Seq, d difference) error {
 		if len(holes) > 0 {
 			text += fmt.Sprintf(", %d MiB of holes", holes.Count())
 		}
+		if len(clones) > 0 {
+			text += fmt.Sprintf(", %d MiB of clones", clones.chunks().Count())
+		}
 		v.node.cfg.Event(levelInfo, "resync-started", text)
 	}
-	left := s.clear(holes, s.mirrored)
+	left := s.reclone(c, clones) // first: a hole or a missed write may replace a source
+	left = left.Union(s.clear(holes, s.mirrored))
 	again, err := s.sendMissed(origin{source: c}, d.listed)
 	if err != nil {
 		return err

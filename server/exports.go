@@ -54,6 +54,9 @@ func (n *Node) onChange(s *cluster.State) {
 	if s.Cluster.FeatureLevel >= cluster.LevelHoles {
 		parts.replication.ClearHoles()
 	}
+	if s.Cluster.FeatureLevel >= cluster.LevelReclone {
+		parts.replication.Reclone()
+	}
 	if s.Cluster.FeatureLevel >= cluster.LevelDoors {
 		parts.replication.OpenDoors()
 	}

@@ -87,6 +87,10 @@ const (
 	// Filled asks which chunks may have data. Meta: the id of a volume or snapshot, u64. Data: chunks, as in the reply
 	// to Changed. Reply: the same list without the known holes. The header names no volume, as for Spots.
 	Filled Method = 29
+	// Reclone has a replica clone whole chunks from its own copy of a source (Y17). Meta: RecloneBody. Reply: as for
+	// Digests, of all these chunks afterwards; its data part lists the cloned ones, as in the reply to Changed. Only in
+	// clusters of feature level 18 and up.
+	Reclone Method = 30
 )
 
 // Status of a Reply, in the frame's Flags.

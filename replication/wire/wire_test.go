@@ -178,6 +178,7 @@ func FuzzDecode(f *testing.F) {
 	f.Add(AppendForward(nil, &ForwardBody{Op: 3, Atomic: true, Stated: true, State: vol.OpID{Epoch: 1, Seq: 2}}),
 		[]byte{})
 	f.Add(AppendLoan(nil, &Loan{ID: 1, Start: 2, Count: 3}), []byte{})
+	f.Add(AppendReclone(nil, &RecloneBody{Version: 1, First: 2, Count: 3, Source: 4, SourceStart: 5}), []byte{})
 	f.Add(AppendForwardResult(nil, &ForwardResult{Code: 1, At: 2}), []byte{})
 	f.Fuzz(func(t *testing.T, meta, data []byte) {
 		var op lsfs.Op
@@ -196,6 +197,9 @@ func FuzzDecode(f *testing.F) {
 		}
 		if b, err := DecodeLoan(meta); err == nil && !bytes.Equal(AppendLoan(nil, &b), meta) {
 			t.Fatal("loan")
+		}
+		if b, err := DecodeReclone(meta); err == nil && !bytes.Equal(AppendReclone(nil, &b), meta) {
+			t.Fatal("reclone")
 		}
 		if p, err := DecodePosition(meta); err == nil {
 			if again, err := DecodePosition(AppendPosition(nil, &p)); err != nil || !reflect.DeepEqual(p, again) {

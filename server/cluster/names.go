@@ -64,6 +64,7 @@ const (
 	LevelMissed   = state.LevelMissed
 	LevelSparse   = state.LevelSparse
 	LevelHoles    = state.LevelHoles
+	LevelReclone  = state.LevelReclone
 	LevelDoors    = state.LevelDoors
 	LevelFamilies = state.LevelFamilies
 	LevelDoubles  = state.LevelDoubles

@@ -108,6 +108,9 @@ func (w *world) unchanged() {
 			written[r.no] = true
 		}
 	}
+	for no := vol.BlockNo(spareChunk * wire.ChunkBlocks); w.spare && no < volumeBlocks; no++ {
+		written[no] = true
+	}
 	rec := w.court.record(b.volume)
 	for _, id := range rec.InSync {
 		v := w.disks[id].volumes[b.volume]

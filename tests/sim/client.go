@@ -161,6 +161,10 @@ func (c *client) step() {
 		c.unmap(c.half(v, c))
 		return
 	}
+	if c.w.spare && c.r.chance(0.3) {
+		c.stepSpare(v)
+		return
+	}
 	if c.w.ram[v] {
 		if c.w.restore[v].Load() && c.r.chance(0.5) {
 			c.rewrite(v)

@@ -230,7 +230,7 @@ func (d *disk) apply(op *lsfs.Op) error {
 		for no := start; no < end; no++ {
 			d.set(v, no, nil)
 		}
-	case lsfs.OpClone:
+	case lsfs.OpClone, lsfs.OpReclone:
 		src := d.volumes[op.Source]
 		if src == nil {
 			return lsfs.ErrNoVolume

@@ -57,9 +57,9 @@ func (s *store) room(op *lsfs.Op) error {
 	c := &s.w.crowding
 	c.mu.Lock()
 	owner, known := c.owners[reign{op.Volume, op.ID.Epoch}]
-	full := c.full[s.p.id] > 0 && (op.Kind == lsfs.OpCopy || known && owner != s.p.id)
+	full := c.full[s.p.id] > 0 && (op.Kind == lsfs.OpCopy || op.Kind == lsfs.OpReclone || known && owner != s.p.id)
 	c.mu.Unlock()
-	grows := op.Kind == lsfs.OpWrite || op.Kind == lsfs.OpCopy || op.Kind == lsfs.OpClone
+	grows := op.Kind == lsfs.OpWrite || op.Kind == lsfs.OpCopy || op.Kind == lsfs.OpClone || op.Kind == lsfs.OpReclone
 	if full && grows && s.w.fullRandom.chance(0.5) {
 		return fmt.Errorf("volume %d: %w", op.Volume, lsfs.ErrNoSpace)
 	}

@@ -140,6 +140,8 @@ var mutants = []struct{ name, rule string }{
 	{"Y16-undone", "the chunks that a missed rollback undoes are not compared"},
 	{"Y16-written", "the chunks that were written before a missed rollback are not compared"},
 	{"Y16-since", "what the owner noted at a rollback counts for a replica that left earlier"},
+	{"Y17-digest", "a chunk counts as equal because the replica has cloned it"},
+	{"Y17-stream", "a chunk is cloned although the stream has written to it"},
 	{"S-hollow", "a replica that is being filled takes the snapshots of the stream"},
 	{"S-forge", "a resync brings no snapshots"},
 	{"S-strangers", "a replica keeps snapshots of another history"},

@@ -40,6 +40,7 @@ type plan struct {
 	doors       bool                // nodes without a good copy forward requests of hosts, and know the ordered state
 	lists       bool                // replicas that were away are sent the blocks that they missed (Y11)
 	thin        bool                // hosts often unmap a whole run, so that chunks become holes (Y13)
+	spare       bool                // hosts clone whole chunks, to one that has no registers (Y17)
 	flood       int                 // 0, or so few bytes that writes are often postponed (L7)
 	births      bool                // a volume begins as a snapshot of another one
 	ram         [birthsMax + 1]bool // by volume: mirrored-ram
@@ -121,6 +122,7 @@ func draw(opt Options) plan {
 			p.doors = newRandom(seed, 19).chance(0.7)
 			p.lists = newRandom(seed, 21).chance(0.7)
 			p.thin = p.lists && newRandom(seed, 31).chance(0.2)
+			p.spare = p.lists && !p.busy && newRandom(seed, 35).chance(0.25)
 			p.flood = []int{0, 0, 0, 1, 16 << 10}[newRandom(seed, 33).n(5)]
 			p.merciless = newRandom(seed, 30).chance(0.7)
 			// see "blackout" in harden

@@ -112,6 +112,7 @@ func (p *process) run() {
 		node.SendMissed()
 		node.SendSparse()
 		node.ClearHoles()
+		node.Reclone()
 	}
 	if p.w.doors {
 		node.OpenDoors()

@@ -170,17 +170,45 @@ func (w *world) writesDuringResync(unmapped bool) {
 		c.unmap(regs)
 		defer w.drag(1, time.Millisecond)() // so the map is slow too
 	}
+	w.writesBeforeStored(len(regs), func(i int) { _ = w.put(c, 1, regs[i], stamp(uint64(200+i), true)) })
+}
+
+// writesBeforeStored revives the replica, and begins n writes when its stream is open. The owner stores them late.
+func (w *world) writesBeforeStored(n int, write func(i int)) {
 	stands := w.meta(1, 1).Durable.Seq
 	w.setSlow(1, 800*time.Millisecond) // and 200 ms for a read
 	w.revive(2)
 	w.soon("the stream is open", func() bool { return w.meta(2, 1).Durable.Seq >= stands })
-	for i, reg := range regs {
-		w.open.Go(func() { _ = w.put(c, 1, reg, stamp(uint64(200+i), true)) })
+	for i := range n {
+		w.open.Go(func() { write(i) })
 		time.Sleep(20 * time.Millisecond)
 	}
 	w.await("both in sync", w.healthy)
 	w.setSlow(1, 0)
 	w.mend(func() {})
+}
+
+// cloneOfMissed: a replica misses writes, and then a clone of their chunk.
+func (w *world) cloneOfMissed() {
+	c := w.clients[0]
+	w.killReplica()
+	for _, reg := range c.regs[1][runBlocks:] {
+		c.pinned(1, reg, time.Minute)
+	}
+	c.cloneToSpare(1, 1, 2)
+	w.revive(2)
+	w.mend(func() {})
+}
+
+// writesWhileRecloned: a host writes to a chunk whose clone the replica has missed. The write comes to the replica at
+// once, and to the owner's disk when the owner has made the digest of the chunk.
+func (w *world) writesWhileRecloned() {
+	c := w.clients[0]
+	w.fill(1, 512, 8) // else the clone is a hole
+	w.killReplica()
+	c.cloneToSpare(1, 1, 2)
+	defer w.drag(1, time.Millisecond)() // so the map is slow too
+	w.writesBeforeStored(runBlocks, func(i int) { c.writeSpare(1, i, stamp(uint64(200+i), true)) })
 }
 
 // clone makes one run of a host equal to another one of it, by reference, and reports whether it

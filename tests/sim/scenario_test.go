@@ -97,6 +97,8 @@ var scenarios = []scenario{
 	{name: "an owner that loses its notes of a long absence", nodes: 2, lists: true, play: (*world).notesLost},
 	{name: "writes while missed blocks are sent", nodes: 2, lists: true, play: (*world).writesWhileFilled},
 	{name: "writes while holes are cleared", nodes: 2, lists: true, play: (*world).writesWhileCleared},
+	{name: "a missed clone of missed writes", nodes: 2, lists: true, play: (*world).cloneOfMissed},
+	{name: "writes while clones are repeated", nodes: 2, lists: true, play: (*world).writesWhileRecloned},
 	{name: "killed while it is filled", nodes: 2, play: (*world).killedWhileFilled},
 	{name: "written after a resync broke off", nodes: 2, play: (*world).brokenOff},
 	{name: "a resync breaks off before its missed blocks are sent", nodes: 2, lists: true, play: (*world).brokenEarly},

@@ -32,10 +32,11 @@ import "fmt"
 //	15 pools that store small changes of pages as patches (root version 7)
 //	16 pools that store their patches twice (root version 8)
 //	17 pools whose roots amend the page directory (root version 9)
+//	18 logs of pools with records that repeat clones, and resyncs that use them (Y17)
 const (
 	// FeatureLevel is the highest level that this program knows. A node refuses to
 	// run in a cluster of a higher one.
-	FeatureLevel = 17
+	FeatureLevel = 18
 	// levelReplicas is the level of everything in encoding 3.
 	levelReplicas = 2
 	// levelResync is the level of everything in encoding 4.
@@ -78,6 +79,8 @@ const (
 	LevelDoubles = 16
 	// LevelAmends is the first level at which nodes write pools of root version 9.
 	LevelAmends = 17
+	// LevelReclone is the first level at which resyncs have clones repeated (Y17).
+	LevelReclone = 18
 )
 
 // levelAccounts is the level of SetAccount and RemoveAccount.

@@ -1,0 +1,107 @@
+package replication
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"slices"
+
+	"github.com/twinsan/twinsan/lsfs"
+	"github.com/twinsan/twinsan/replication/wire"
+	"github.com/twinsan/twinsan/vol"
+)
+
+// A replica repeats the clones that it has missed, from its own copies of their sources (Y17). Nobody knows whether a
+// source is still what it was, so a chunk counts only if its digest is right afterwards. This file has both sides.
+
+// recloneWork is the progress for a chunk that is cloned: it takes about a sixteenth of the time of a comparison.
+const recloneWork = chunkBytes / 16
+
+// Reclone lets resyncs have clones repeated. It is called once all nodes know that call, and its record in the log.
+func (n *Node) Reclone() { n.reclone.Store(true) }
+
+// takeClones removes the chunks that the replica can clone from a difference, and returns their clones. from is the
+// common point. The chunks that the replica has changed since then, theirs, stay: they may be right already.
+func (s *resync) takeClones(d *difference, from vol.Seq, theirs vol.Chunks) (clones cloneList) {
+	v := s.v
+	v.mu.Lock()
+	if a := v.missed.away[s.peer]; v.node.reclone.Load() && s.covers(a, from) {
+		clones = slices.Clone(a.clones)
+	}
+	v.mu.Unlock()
+	clones = clones.within(d.all().Without(theirs))
+	d.remove(clones.chunks())
+	return clones
+}
+
+// reclone has the replica repeat clones of whole chunks. It returns the chunks that have to be compared instead. If a
+// call fails, these include its chunks, and comparing them meets the cause.
+func (s *resync) reclone(c Copy, clones cloneList) (left vol.Chunks) {
+	var equal vol.Chunks
+	for _, r := range clones {
+		// Calls end at multiples of their length, so that none divides a leaf of the map.
+		for at := r.start - r.start%lsfs.ClonedBlocksMax; at < r.end; at += lsfs.ClonedBlocksMax {
+			call := r.part(at, at+lsfs.ClonedBlocksMax)
+			for _, chunk := range s.recloneRun(c, call) {
+				equal.Add(chunk, chunk+1)
+				s.rest.done(chunk)
+			}
+			s.advance(int64((call.end-call.start)/wire.ChunkBlocks) * recloneWork)
+		}
+	}
+	return clones.chunks().Without(equal)
+}
+
+// recloneRun makes one call, and returns the chunks that are equal by it. Neither side needs a lock for its digests:
+// a block that changes meanwhile comes by the stream, behind the clone.
+func (s *resync) recloneRun(c Copy, r cloneRun) (equal []uint32) {
+	leave, err := s.lane.enter(s.ctx, 0)
+	if err != nil {
+		return nil
+	}
+	defer leave()
+	asked := r.chunks()
+	b := wire.RecloneBody{Version: s.mirrored, First: asked.First, Count: asked.End - asked.First, Source: r.source,
+		SourceStart: r.from}
+	ours, err := digestsOf(s.ctx, c, c.Blocks(), b.First, b.Count)
+	if err != nil || len(ours) != int(b.Count)*sha256.Size {
+		return nil
+	}
+	rep, err := s.callBulk(wire.Reclone, wire.AppendReclone(wire.Begin(nil), &b), nil)
+	if err != nil || len(rep.Meta) != len(ours) {
+		return nil
+	}
+	cloned, _ := parseChunks(rep.Data, 0)
+	for chunk := range cloned.Within(vol.Chunks{asked}).All() {
+		at := (chunk - b.First) * sha256.Size
+		if bytes.Equal(rep.Meta[at:][:sha256.Size], ours[at:][:sha256.Size]) {
+			equal = append(equal, chunk)
+		}
+	}
+	return equal
+}
+
+// reclone clones chunks, except those that the live stream has changed. It returns the digests of all chunks that were
+// asked for, and the list of the cloned ones. It returns nothing if this node lacks the source, or the room.
+func (f *filling) reclone(c Copy, meta []byte) (digests, cloned []byte, err error) {
+	b, err := wire.DecodeReclone(meta)
+	if err != nil {
+		return nil, nil, err
+	}
+	all := cloneRun{vol.BlockNo(b.First) * wire.ChunkBlocks, vol.BlockNo(b.First+b.Count) * wire.ChunkBlocks, b.Source,
+		b.SourceStart}
+	if f.pool.Copy(b.Source) == nil || !c.AdmitClone(all.start, all.source, all.from, uint32(all.end-all.start)) {
+		return nil, nil, nil
+	}
+	chunks, err := f.replace(vol.Chunks{all.chunks()}, true, func(chunks vol.Chunks) (works []*work) {
+		for _, r := range (cloneList{all}).within(chunks) {
+			w := f.aside.work(f.id, b.Version, r.start, int(r.end-r.start))
+			w.op.Kind, w.op.Source, w.op.SourceStart = lsfs.OpReclone, r.source, r.from
+			works = append(works, w)
+		}
+		return works
+	})
+	if err == nil {
+		digests, err = digestsOf(f.ctx, c, c.Blocks(), b.First, b.Count)
+	}
+	return digests, appendChunks(chunks, wire.MaxData), err
+}
