@@ -146,8 +146,8 @@ func (b *bench) run(ctx context.Context) (err error) {
 	m.Device = b.device
 	defer func() { err = errors.Join(err, b.tearDown()) }()
 	// Some tables have clusters of their own, or none.
-	apart := []string{linkRows, partRows, sizeRows, largeAbsenceRows, snapAbsenceRows, agedRows, capacityRows,
-		doorRows}
+	apart := []string{linkRows, partRows, sizeRows, largeAbsenceRows, snapAbsenceRows, copyAbsenceRows, agedRows,
+		capacityRows, doorRows}
 	if !slices.Contains(apart, b.rows) {
 		if err := b.setUp(ctx, m); err != nil {
 			return err
@@ -205,6 +205,7 @@ func (b *bench) tables() []table {
 		{b.rows == largeAbsenceRows || b.rows == snapAbsenceRows, b.largeAbsenceTable},
 		{b.rows == manyAbsenceRows, b.manyAbsenceTable},
 		{b.rows == deepAbsenceRows, b.deepAbsenceTable},
+		{b.rows == copyAbsenceRows, b.copyAbsenceTable},
 		{b.rows == thinRows, b.thinTable},
 		{b.rows == sizeRows, b.sizeTable},
 		{b.rows == agedRows, b.agedTable},

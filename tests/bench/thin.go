@@ -14,6 +14,9 @@ import (
 
 const thinRows = "thin"
 
+// untilHealthy is the command that waits for all resyncs.
+const untilHealthy = "status --wait healthy --timeout 30m"
+
 // step is some commands of an administrator.
 type step struct {
 	row      string // empty: not measured
@@ -23,13 +26,13 @@ type step struct {
 // thinTable measures volumes that are much larger than their own data: clones, a new volume, and that one
 // after a rollback.
 func (b *bench) thinTable(ctx context.Context) (string, error) {
-	const clones, healthy = 300, "status --wait healthy --timeout 30m"
+	const clones = 300
 	other := b.volume.Other()
 	cloning := step{commands: []string{"snapshot create image --volume " + volumeName}}
 	for i := range clones {
 		cloning.commands = append(cloning.commands, fmt.Sprintf("volume clone %s@image clone-%d", volumeName, i))
 	}
-	cloning.commands = append(cloning.commands, healthy, "demo stop "+other)
+	cloning.commands = append(cloning.commands, untilHealthy, "demo stop "+other)
 	if _, err := b.timeSteps(ctx, b.volume.Owner, cloning); err != nil {
 		return "", err
 	}
@@ -38,7 +41,8 @@ func (b *bench) thinTable(ctx context.Context) (string, error) {
 		return "", err
 	}
 	first, err := b.timeSteps(ctx, b.volume.Owner,
-		step{fmt.Sprintf("a new pool gets an image and %d clones", clones), []string{"demo start " + other, healthy}})
+		step{fmt.Sprintf("a new pool gets an image and %d clones", clones),
+			[]string{"demo start " + other, untilHealthy}})
 	if err != nil {
 		return "", err
 	}
@@ -60,9 +64,9 @@ func (b *bench) thinTable(ctx context.Context) (string, error) {
 	second, err := b.timeSteps(ctx, v.Owner,
 		step{"", []string{"snapshot create before --volume thin", "demo kill " + other,
 			"volume rollback thin --snapshot before --yes", "snapshot create after --volume thin"}},
-		step{"a node has missed the rollback of 16 TiB", []string{"demo start " + other, healthy}},
+		step{"a node has missed the rollback of 16 TiB", []string{"demo start " + other, untilHealthy}},
 		step{"", []string{"volume replica remove thin " + other + " --force --yes"}},
-		step{"that volume gets a new copy", []string{"volume replica add thin " + other, healthy}},
+		step{"that volume gets a new copy", []string{"volume replica add thin " + other, untilHealthy}},
 		step{"`volume check` of it", []string{"volume check thin"}})
 	return fmt.Sprintf("\nThin volumes with %d MiB of data\n\n", b.sizeMiB) +
 		"| | time | most RAM of the owner so far |\n|---|--:|--:|\n" + first + unmapping + second, err

@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -17,47 +18,11 @@ import (
 // naa reads the designator that copy commands use for a unit.
 func (h *host) naa() []byte {
 	h.r.Helper()
-	b := h.good("INQUIRY", initiator.Inquiry(0x83, 4096), nil, 4096)
-	for b = b[4:]; len(b) >= 4; b = b[4+int(b[3]):] {
-		if b[1]&0x3f == 3 {
-			return b[4 : 4+int(b[3])]
-		}
+	naa := initiator.NAA(h.good("INQUIRY", initiator.Inquiry(0x83, 4096), nil, 4096))
+	if naa == nil {
+		h.r.Fatal("no NAA designator")
 	}
-	h.r.Fatal("no NAA designator")
-	return nil
-}
-
-// segment is a part of an EXTENDED COPY, in blocks of 512 bytes.
-type segment struct {
-	from, to uint64
-	blocks   uint16
-}
-
-// extendedCopy is EXTENDED COPY(LID1) between two units, without a list identifier.
-func extendedCopy(from, to []byte, segments []segment) (cdb, list []byte) {
-	list = make([]byte, 16)
-	list[1] = 0x18 // LIST ID USAGE 11b
-	binary.BigEndian.PutUint16(list[2:], 64)
-	binary.BigEndian.PutUint32(list[8:], uint32(28*len(segments)))
-	for _, naa := range [][]byte{from, to} {
-		d := make([]byte, 32)
-		d[0], d[4], d[5], d[7] = 0xe4, 1, 3, byte(len(naa))
-		copy(d[8:], naa)
-		d[30] = 2 // 512 bytes
-		list = append(list, d...)
-	}
-	for _, s := range segments {
-		d := make([]byte, 28)
-		d[0], d[3], d[7] = 2, 0x18, 1
-		binary.BigEndian.PutUint16(d[10:], s.blocks)
-		binary.BigEndian.PutUint64(d[12:], s.from)
-		binary.BigEndian.PutUint64(d[20:], s.to)
-		list = append(list, d...)
-	}
-	cdb = make([]byte, 16)
-	cdb[0] = 0x83
-	binary.BigEndian.PutUint32(cdb[10:], uint32(len(list)))
-	return cdb, list
+	return naa
 }
 
 // used is the space in use in the pools, garbage included, in bytes.
@@ -121,11 +86,11 @@ func TestCopy(t *testing.T) {
 	start := time.Now()
 	commands := 0
 	clone := func(at, n uint64) {
-		var list []segment
+		var list []initiator.Segment
 		for lba := at; lba < at+n; lba += blocks {
-			list = append(list, segment{lba, lba, blocks})
+			list = append(list, initiator.Segment{From: lba, To: lba, Blocks: blocks})
 		}
-		cdb, out := extendedCopy(from, to, list)
+		cdb, out := initiator.ExtendedCopy(from, to, list)
 		h.good("EXTENDED COPY", cdb, out, 0)
 		commands++
 	}
@@ -208,11 +173,11 @@ func TestCopyLarge(t *testing.T) {
 	start = time.Now()
 	commands := 0
 	for lba := uint64(0); lba < size/512; {
-		var list []segment
+		var list []initiator.Segment
 		for ; len(list) < 32 && lba < size/512; lba += blocks {
-			list = append(list, segment{lba, lba, blocks})
+			list = append(list, initiator.Segment{From: lba, To: lba, Blocks: blocks})
 		}
-		cdb, out := extendedCopy(from, to, list)
+		cdb, out := initiator.ExtendedCopy(from, to, list)
 		units["clone"].good("EXTENDED COPY", cdb, out, 0)
 		commands++
 	}
@@ -230,6 +195,42 @@ func TestCopyLarge(t *testing.T) {
 		}
 	}
 	r.must(r.c.CheckEqual(r.ctx, "clone"), "volume check")
+}
+
+// TestMissedCopies (Y17): a node is away while hosts copy a unit, by EXTENDED COPY and by a token. It clones both
+// copies from its own source.
+func TestMissedCopies(t *testing.T) {
+	t.Parallel()
+	scenario(t)
+	const sectors = 32768 // 16 MiB
+	r := up(t, lab.Options{DeviceSize: "8G", Volumes: []string{"demo:64M"}})
+	source, load := r.filled("source", sectors*512)
+	v := r.volume("source")
+	units := map[string]*lab.Volume{}
+	for _, name := range []string{"xcopy", "odx"} {
+		var err error
+		units[name], err = r.c.CreateVolume(r.ctx, name, "16M")
+		r.must(err, "create %s", name)
+		r.moveTo(name, v.Owner)
+	}
+	r.must(r.c.WaitHealthy(r.ctx, time.Minute), "new volumes")
+	r.demo("stop", v.Other())
+	from, xcopy := r.host("cloner", source.LUN, v.Owner), r.host("cloner", units["xcopy"].LUN, v.Owner)
+	cdb, list := initiator.ExtendedCopy(from.naa(), xcopy.naa(), []initiator.Segment{{Blocks: sectors}})
+	xcopy.good("EXTENDED COPY", cdb, list, 0)
+	if n := r.host("cloner", units["odx"].LUN, v.Owner).useToken(from.token(0, sectors), 0, 0, sectors); n != sectors {
+		r.Fatalf("WRITE USING TOKEN has written %d sectors", n)
+	}
+	r.demo("start", v.Other())
+	r.must(r.c.WaitHealthy(r.ctx, time.Minute), "recovery")
+	for name, unit := range units {
+		r.must(r.c.CheckEqual(r.ctx, name), "volume check")
+		load.check(r.c.URL(v.Other(), unit.LUN))
+	}
+	// The third clone is the token's, in the annex of the source.
+	if events := r.cli("events"); strings.Count(events, " 0 MiB that it missed, 16 MiB of clones") != 3 {
+		r.Errorf("want three resyncs of clones:\n%s", events)
+	}
 }
 
 // token runs POPULATE TOKEN for one range and returns the token from RECEIVE ROD TOKEN INFORMATION.
