@@ -89,6 +89,32 @@ func TestClaimsShareCommit(t *testing.T) {
 	mustCheck(t, after)
 }
 
+// TestRecloneIsAlone: a reclone takes what its source has at its place in the log. It shares its commit with no change
+// of that source, and takes no number.
+func TestRecloneIsAlone(t *testing.T) {
+	r := newRig(t, 1, 32<<20)
+	s := r.start()
+	defer mustClose(t, s)
+	c := newClient(t, s)
+	mustCreate(t, s, 1, 100)
+	mustCreate(t, s, 2, 100)
+	errs, flushes := atOneTime(s, c.write(1, 1, 5, noise(1)),
+		&Op{Kind: OpReclone, Volume: 2, ID: vol.OpID{Seq: 77}, Count: 10, Source: 1, SourceStart: 5},
+		c.write(1, 2, 5, noise(2)))
+	if err := errors.Join(errs...); err != nil || flushes != 3 {
+		t.Errorf("%d flushes: %v", flushes, err)
+	}
+	after := r.crash(devicetest.CrashOptions{}).start()
+	defer mustClose(t, after)
+	v, got, version := after.Volume(2), make([]byte, dedup.BlockSize), make([]vol.Seq, 1)
+	err := errors.Join(v.Read(t.Context(), 0, got), v.ChunkVersions(t.Context(), 0, version))
+	if err != nil || string(got) != string(noise(1)) || version[0] != 77 || v.Meta().Durable != (vol.OpID{}) {
+		t.Errorf("the clone begins with %x, has version %d, and stands at %v: %v", got[:8], version[0],
+			v.Meta().Durable, err)
+	}
+	mustCheck(t, after)
+}
+
 // TestClaimsKeepOrder: each operation finds what the one before has made of its volumes.
 func TestClaimsKeepOrder(t *testing.T) {
 	first := vol.OpID{Epoch: 1, Seq: 1}

@@ -18,6 +18,7 @@ type copyState struct {
 	sizing    chan struct{}
 	regrowing atomic.Uint64 // blocks that the copy gets back after a rollback; 0: regrow is not at work
 	fallbacks fallbacks
+	parent    atomic.Pointer[cloneRun] // see noteParent
 
 	filling filling
 

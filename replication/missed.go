@@ -68,6 +68,9 @@ func (m *missed) note(op *lsfs.Op) {
 	m.last = op.ID
 	for _, a := range m.away {
 		a.changed.add(s)
+		if s.all {
+			a.clones = nil
+		}
 		if a.later != nil {
 			a.later.add(s)
 		}
@@ -169,7 +172,6 @@ func (a *absence) endLater() {
 
 func (a *absence) free() {
 	a.changed.free()
-	a.clones = nil
 	a.endLater()
 }
 

@@ -39,6 +39,25 @@ func (v *Volume) originAt(node NodeID) SnapshotCopy {
 	return x
 }
 
+// noteParent remembers the volume of which the origin is a snapshot. If the origin is deleted, a new replica begins as
+// that volume instead (Y17).
+func (v *Volume) noteParent(origin vol.ID) {
+	if origin == 0 || v.copy.parent.Load() != nil {
+		return
+	}
+	if x := v.node.pool.Snapshot(origin); x != nil {
+		v.copy.parent.Store(&cloneRun{end: vol.BlockNo(x.Blocks()), source: x.Volume()})
+	}
+}
+
+// parent returns the volume as a clone of its parent; nil if that is unknown or deleted.
+func (v *Volume) parent() *cloneRun {
+	if r := v.copy.parent.Load(); r != nil && v.node.Volume(r.source) != nil {
+		return r
+	}
+	return nil
+}
+
 // takeOrigin gives a copy that has never had any content that of its origin, if that has come meanwhile. If this fails
 // the copy stays empty, and is filled. Nothing else appends to the copy meanwhile.
 func (v *Volume) takeOrigin(ctx context.Context, c Copy) {

@@ -64,6 +64,37 @@ func TestClonesOnNewPool(t *testing.T) {
 	}
 }
 
+// TestOrphansOnNewPool (Y17): the origin of clones is deleted. On a new pool they wait for the volume of which it was a
+// snapshot, and begin as that.
+func TestOrphansOnNewPool(t *testing.T) {
+	t.Parallel()
+	const size, clone = 8 * chunkBytes, vol.ID(20)
+	b := newBench(t)
+	done, begin := b.watchDone(clone)
+	nodes, _, leave := b.listing(size)
+	a := nodes[1]
+	a.write(t, 0, pattern(1, size))
+	if err := a.Volume(1).TakeSnapshot(t.Context(), 10); err != nil {
+		t.Fatal(err)
+	}
+	b.resize(2 * size) // by its size, the clone would be first
+	b.cloneAs(clone, size, 10)
+	a.write(t, chunkBytes, pattern(2, blockSize))
+	a.writeTo(t, clone, 5*chunkBytes, pattern(3, blockSize))
+	if err := a.pool.DeleteSnapshot(t.Context(), 10); err != nil {
+		t.Fatal(err)
+	}
+	leave(2)
+	b.inSyncAs(clone, 1)
+	begin()
+	b.start(2)
+	b.inSyncAs(clone, 1, 2)
+	if text := <-done; !strings.Contains(text, " 2 chunks compared") {
+		t.Error(text)
+	}
+	b.equalAs(clone)
+}
+
 // TestPromotedClone (C8, B3): the copy of a clone is promoted before it has been filled. The other node's new copy
 // begins as the origin, and must lose that content.
 func TestPromotedClone(t *testing.T) {

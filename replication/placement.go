@@ -118,6 +118,7 @@ func (v *Volume) prepareCopy(rec Record) bool {
 		}
 	}
 	v.copy.placing.done()
+	v.noteParent(rec.Origin)
 	if err := v.grow(c, blocks); err != nil {
 		v.log.Error("cannot grow the local copy", "err", err)
 		return false

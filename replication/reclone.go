@@ -23,11 +23,21 @@ func (n *Node) Reclone() { n.reclone.Store(true) }
 // common point. The chunks that the replica has changed since then, theirs, stay: they may be right already.
 func (s *resync) takeClones(d *difference, from vol.Seq, theirs vol.Chunks) (clones cloneList) {
 	v := s.v
+	if !v.node.reclone.Load() {
+		return nil
+	}
+	var missed cloneList
 	v.mu.Lock()
-	if a := v.missed.away[s.peer]; v.node.reclone.Load() && s.covers(a, from) {
-		clones = slices.Clone(a.clones)
+	if a := v.missed.away[s.peer]; a != nil {
+		missed = slices.Clone(a.clones)
 	}
 	v.mu.Unlock()
+	if p := v.parent(); p != nil && from == 0 {
+		clones.add(*p)
+	}
+	for _, r := range missed {
+		clones.add(r)
+	}
 	clones = clones.within(d.all().Without(theirs))
 	d.remove(clones.chunks())
 	return clones

@@ -3,6 +3,7 @@ package replication
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"sync/atomic"
@@ -54,17 +55,22 @@ func (m missedClones) cloneImage(to uint64, source vol.ID, from, piece uint64) {
 // resync brings node 2 back, and returns the event at the end of the resync of volume 1.
 func (m missedClones) resync(done <-chan string) string {
 	m.back()
+	return m.await(done)
+}
+
+// await is resync for a node that is back.
+func (m missedClones) await(done <-chan string) string {
 	m.inSync(1, 2)
 	m.inSyncAs(2, 1, 2)
 	m.equal()
 	return <-done
 }
 
-// watchDone returns the events at the ends of resyncs that fill node 2's copy of volume 1, once begin is called.
-func (b *bench) watchDone() (done <-chan string, begin func()) {
+// watchDone returns the events at the ends of resyncs of a volume. begin drops those so far.
+func (b *bench) watchDone(id vol.ID) (done <-chan string, begin func()) {
 	told := make(chan string, 100)
 	b.told = func(_ NodeID, code, text string) {
-		if code == "resync-done" && strings.HasPrefix(text, "volume 1:") {
+		if code == "resync-done" && strings.HasPrefix(text, fmt.Sprintf("volume %d:", id)) {
 			told <- text
 		}
 	}
@@ -111,7 +117,7 @@ func TestMissedClones(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			b := newBench(t)
-			done, begin := b.watchDone()
+			done, begin := b.watchDone(1)
 			var copied atomic.Int64
 			b.wrapPool(2, func(p Pool) Pool {
 				return meddled{Pool: p, append: func(op *lsfs.Op) {
@@ -142,6 +148,108 @@ func TestMissedClones(t *testing.T) {
 	}
 }
 
+// TestVolumesMadeInAbsence (Y17): a replica has nothing of a new volume, and clones what the volume got by clones. That
+// includes the origin of a clone, if that snapshot is gone.
+func TestVolumesMadeInAbsence(t *testing.T) {
+	const id, size = 3, imageChunks * chunkBytes
+	for name, create := range map[string]func(m missedClones) error{
+		"a host copies to it": func(m missedClones) error {
+			m.recordClone(id, size, 0)
+			m.inSyncAs(id, 1)
+			return errors.Join(m.owner.on(id, &Request{Op: OpClone, Len: CloneBytesMax, Source: 2}),
+				m.owner.on(id, &Request{Op: OpClone, Off: CloneBytesMax, Len: size - CloneBytesMax, Source: 2,
+					SourceOff: CloneBytesMax}))
+		},
+		"its origin is deleted": func(m missedClones) error {
+			if err := m.owner.Volume(2).TakeSnapshot(m.t.Context(), 10); err != nil {
+				return err
+			}
+			m.recordClone(id, size, 10)
+			m.inSyncAs(id, 1)
+			m.owner.writeTo(m.t, id, 0, pattern(1000, blockSize)) // it has begun
+			return m.owner.pool.DeleteSnapshot(m.t.Context(), 10)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			b := newBench(t)
+			done, _ := b.watchDone(id)
+			m := newMissedClones(t, b)
+			if err := create(m); err != nil {
+				t.Fatal(err)
+			}
+			m.owner.writeTo(t, id, blockSize, pattern(1001, blockSize))
+			m.back()
+			b.inSyncAs(id, 1, 2)
+			if text := <-done; !strings.Contains(text, " 1 chunks compared") {
+				t.Error(text)
+			}
+			b.equalAs(id)
+		})
+	}
+}
+
+// TestRecloneOnce (Y10, Y17): the link breaks when the replica has cloned all chunks, and stores the one that differs.
+// The next attempt neither clones nor compares the others again, and does not clone over that one. No attempt begins
+// while a reclone is under way (Y4).
+func TestRecloneOnce(t *testing.T) {
+	t.Parallel()
+	const to = imageChunks * chunkBytes
+	b := newBench(t)
+	done, begin := b.watchDone(1)
+	var owner atomic.Pointer[testNode]
+	var cloned atomic.Int64
+	b.wrapPool(2, func(p Pool) Pool {
+		return meddled{Pool: p, append: func(op *lsfs.Op) {
+			if op.Kind == lsfs.OpReclone {
+				cloned.Add(int64(op.Count) * blockSize / chunkBytes)
+				if mu := &op.Ctx.(*work).v.copy.filling.mu; mu.TryLock() {
+					mu.Unlock()
+					t.Error("another attempt could begin")
+				}
+			}
+			if op.Kind == lsfs.OpCopy && op.Start >= to/blockSize {
+				if n := owner.Swap(nil); n != nil {
+					n.linkTo(2).Fail(errors.New("cut by the test"))
+				}
+			}
+		}}
+	})
+	m := newMissedClones(t, b)
+	m.cloneImage(to, 2, 0, CloneBytesMax)
+	m.owner.write(t, to+9*chunkBytes, pattern(1000, blockSize))
+	owner.Store(m.owner)
+	begin()
+	text := m.resync(done)
+	if owner.Load() != nil || cloned.Load() != imageChunks || !strings.Contains(text, " 1 chunks compared") &&
+		!strings.Contains(text, " 0 chunks compared") {
+		t.Errorf("%d chunks were cloned; %s", cloned.Load(), text)
+	}
+}
+
+// TestCloneRolledBack (Y17): a replica does not repeat a clone that a rollback has undone.
+func TestCloneRolledBack(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	done, begin := b.watchDone(1)
+	m := newMissedClones(t, b)
+	v := m.owner.Volume(1)
+	if err := v.TakeSnapshot(t.Context(), 10); err != nil {
+		t.Fatal(err)
+	}
+	m.cloneImage(0, 2, 0, CloneBytesMax)
+	if err := v.RollBack(t.Context(), 10); err != nil {
+		t.Fatal(err)
+	}
+	v.mu.Lock()
+	clones := v.missed.away[2].clones
+	v.mu.Unlock()
+	begin()
+	if text := m.resync(done); len(clones) > 0 || !strings.Contains(text, " 0 bytes sent") {
+		t.Errorf("the owner has noted %v; %s", clones, text)
+	}
+}
+
 // TestRecloneFails (Y17): the chunks of a clone that the replica cannot store are compared, in the same attempt.
 func TestRecloneFails(t *testing.T) {
 	t.Parallel()
@@ -149,7 +257,7 @@ func TestRecloneFails(t *testing.T) {
 		t.Run(fmt.Sprint(reason), func(t *testing.T) {
 			t.Parallel()
 			b := newBench(t)
-			done, begin := b.watchDone()
+			done, begin := b.watchDone(1)
 			b.wrapPool(2, func(p Pool) Pool {
 				return meddled{Pool: p, append: func(op *lsfs.Op) {
 					if op.Kind == lsfs.OpReclone {
@@ -173,7 +281,7 @@ func TestWrittenWhileRecloned(t *testing.T) {
 	t.Parallel()
 	const to = imageChunks * chunkBytes
 	b := newBench(t)
-	done, begin := b.watchDone()
+	done, begin := b.watchDone(1)
 	var then atomic.Pointer[func()]
 	b.wrapPool(1, func(p Pool) Pool {
 		return wrappedPool{p, func(c Copy) Copy { return digestedCopy{c, (to + 3*chunkBytes) / blockSize, &then} }}
@@ -189,13 +297,10 @@ func TestWrittenWhileRecloned(t *testing.T) {
 			return m.nodes[2].pool.Copy(1).Read(t.Context(), to+3*chunkBytes, got) == nil && bytes.Equal(got, late)
 		})
 	}))
-	start := m.back
-	m.back = func() {
-		start()
-		close(back)
-	}
 	begin()
-	if text := m.resync(done); !strings.Contains(text, " 1 chunks compared, 0 bytes sent") {
+	m.back()
+	close(back)
+	if text := m.await(done); !strings.Contains(text, " 1 chunks compared, 0 bytes sent") {
 		t.Error(text)
 	}
 }
@@ -221,7 +326,7 @@ func (c digestedCopy) Fingerprints(ctx context.Context, start vol.BlockNo, dst [
 func TestRecloneNeedsLevel(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
-	done, begin := b.watchDone()
+	done, begin := b.watchDone(1)
 	m := newMissedClones(t, b)
 	m.owner.reclone.Store(false)
 	m.cloneImage(imageChunks*chunkBytes, 2, 0, CloneBytesMax)
