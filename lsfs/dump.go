@@ -205,9 +205,8 @@ func (d *dumper) segments(each bool) {
 var recordNames = map[format.RecordKind]string{
 	format.RecordWrite: "write", format.RecordUnmap: "unmap", format.RecordEpoch: "epoch", format.RecordState: "state",
 	format.RecordCopy: "copy", format.RecordClear: "clear", format.RecordClone: "clone",
-	format.RecordReclone: "reclone", format.RecordCreate: "create",
-	format.RecordDelete: "delete", format.RecordGone: "gone",
-	format.RecordResize: "resize", format.RecordTrim: "trim", format.RecordMeta: "meta",
+	format.RecordReclone: "reclone", format.RecordCreate: "create", format.RecordDelete: "delete",
+	format.RecordGone: "gone", format.RecordResize: "resize", format.RecordTrim: "trim", format.RecordMeta: "meta",
 	format.RecordSnapshot: "snapshot", format.RecordRollback: "rollback", format.RecordShed: "shed",
 	format.RecordFrom: "from", format.RecordForge: "forge", format.RecordSeal: "seal",
 	format.RecordMerge: "merge", format.RecordMove: "move", format.RecordPages: "pages", format.RecordDirs: "directory",

@@ -46,7 +46,7 @@ type turn struct {
 	start  chan struct{} // closed when it may run; nil: it is not in the queue
 	runs   bool          // between enter and leave
 
-	// The first copy of a clone waits for the resync that brings its origin (C8).
+	// The first copy of a clone waits for the resync that brings its origin (C8), or else its parent (Y17).
 	of, origin        replicaOf
 	from, originPoint vol.Seq // where the replica stands, and the operation that took the origin
 
