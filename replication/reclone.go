@@ -62,7 +62,7 @@ func (s *resync) reclone(c Copy, clones cloneList) (left vol.Chunks) {
 }
 
 // recloneRun makes one call, and returns the chunks that are equal by it. Neither side needs a lock for its digests:
-// a block that changes meanwhile comes by the stream, behind the clone.
+// a block that changes meanwhile comes by the stream, behind the clone (Y17).
 func (s *resync) recloneRun(c Copy, r cloneRun) (equal []uint32) {
 	leave, err := s.lane.enter(s.ctx, 0)
 	if err != nil {
@@ -90,8 +90,8 @@ func (s *resync) recloneRun(c Copy, r cloneRun) (equal []uint32) {
 	return equal
 }
 
-// reclone clones chunks, except those that the live stream has changed. It returns the digests of all chunks that were
-// asked for, and the list of the cloned ones. It returns nothing if this node lacks the source, or the room.
+// reclone clones chunks, except those that the live stream has changed (Y17). It returns the digests of all chunks that
+// were asked for, and the list of the cloned ones. It returns nothing if this node lacks the source, or the room.
 func (f *filling) reclone(c Copy, meta []byte) (digests, cloned []byte, err error) {
 	b, err := wire.DecodeReclone(meta)
 	if err != nil {
