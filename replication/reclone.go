@@ -4,6 +4,9 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"slices"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/replication/wire"
@@ -13,8 +16,13 @@ import (
 // A replica repeats the clones that it has missed, from its own copies of their sources (Y17). Nobody knows whether a
 // source is still what it was, so a chunk counts only if its digest is right afterwards. This file has both sides.
 
-// recloneWork is the progress for a chunk that is cloned: it takes about a sixteenth of the time of a comparison.
-const recloneWork = chunkBytes / 16
+const (
+	// recloneWork is the progress for a chunk that is cloned: it takes a small part of the time of a comparison.
+	recloneWork = chunkBytes / 16
+	// reclonesAtOnce calls let both nodes read the metadata for their digests at the same time. The stream may wait
+	// behind each of them.
+	reclonesAtOnce = 4
+)
 
 // Reclone lets resyncs have clones repeated. It is called once all nodes know that call, and its record in the log.
 func (n *Node) Reclone() { n.reclone.Store(true) }
@@ -46,18 +54,28 @@ func (s *resync) takeClones(d *difference, from vol.Seq, theirs vol.Chunks) (clo
 // reclone has the replica repeat clones of whole chunks. It returns the chunks that have to be compared instead. If a
 // call fails, these include its chunks, and comparing them meets the cause.
 func (s *resync) reclone(c Copy, clones cloneList) (left vol.Chunks) {
+	var calls errgroup.Group
+	calls.SetLimit(reclonesAtOnce)
+	var mu sync.Mutex
 	var equal vol.Chunks
 	for _, r := range clones {
 		// Calls end at multiples of their length, so that none divides a leaf of the map.
 		for at := r.start - r.start%lsfs.ClonedBlocksMax; at < r.end; at += lsfs.ClonedBlocksMax {
 			call := r.part(at, at+lsfs.ClonedBlocksMax)
-			for _, chunk := range s.recloneRun(c, call) {
-				equal.Add(chunk, chunk+1)
-				s.rest.done(chunk)
-			}
-			s.advance(int64((call.end-call.start)/wire.ChunkBlocks) * recloneWork)
+			calls.Go(func() error {
+				right := s.recloneRun(c, call)
+				s.advance(int64((call.end-call.start)/wire.ChunkBlocks) * recloneWork)
+				mu.Lock()
+				defer mu.Unlock()
+				for _, chunk := range right {
+					equal.Add(chunk, chunk+1)
+					s.rest.done(chunk)
+				}
+				return nil
+			})
 		}
 	}
+	_ = calls.Wait()
 	return clones.chunks().Without(equal)
 }
 
