@@ -39,8 +39,7 @@ func (b *blockSet) add(s span) {
 		return
 	}
 	start, end := s.start, s.start+vol.BlockNo(s.count)
-	r := vol.ChunkRun{First: uint32((start + wire.ChunkBlocks - 1) / wire.ChunkBlocks),
-		End: uint32(end / wire.ChunkBlocks)}
+	r := wholeChunks(start, end)
 	if r.End < r.First+runLeast || b.chunks == nil || runsMost <= len(b.whole) {
 		b.addBlocks(start, end)
 		return
@@ -53,6 +52,12 @@ func (b *blockSet) add(s span) {
 		delete(b.chunks, chunk)
 	}
 	b.room.Add(int64(had - len(b.chunks)))
+}
+
+// wholeChunks returns the chunks that lie entirely in the blocks [start, end). If there are none, End is at most First.
+func wholeChunks(start, end vol.BlockNo) vol.ChunkRun {
+	return vol.ChunkRun{First: uint32((start + wire.ChunkBlocks - 1) / wire.ChunkBlocks),
+		End: uint32(end / wire.ChunkBlocks)}
 }
 
 // addBlocks adds the blocks [at, end), chunk by chunk.

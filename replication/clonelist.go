@@ -33,11 +33,7 @@ func (r cloneRun) continues(before cloneRun) bool {
 	return r.start == before.end && r.source == before.source && r.from == before.from+before.end-before.start
 }
 
-// chunks returns the chunks that r covers as a whole. First is not below End if there are none.
-func (r cloneRun) chunks() vol.ChunkRun {
-	return vol.ChunkRun{First: uint32((r.start + wire.ChunkBlocks - 1) / wire.ChunkBlocks),
-		End: uint32(r.end / wire.ChunkBlocks)}
-}
+func (r cloneRun) chunks() vol.ChunkRun { return wholeChunks(r.start, r.end) }
 
 // overlap returns the bounds of the runs that overlap [start, end).
 func (l cloneList) overlap(start, end vol.BlockNo) (i, j int) {
@@ -70,8 +66,8 @@ func (l *cloneList) add(r cloneRun) {
 	}
 }
 
-// trace returns a clone in parts. l has the earlier clones to its source: a part that reads one of these names that
-// one's source instead. So a copy by a token leads to the original, and not to the annex, which is soon empty again.
+// trace returns a clone in parts. l has the earlier clones to its source. Where the source was cloned itself, the
+// part names the original. So a copy by a token does not depend on the annex, which is soon empty again.
 func (l cloneList) trace(r cloneRun) (parts []cloneRun) {
 	first, last := r.from, r.from+r.end-r.start
 	i, j := l.overlap(first, last)

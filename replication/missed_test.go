@@ -96,19 +96,27 @@ func TestMissedUnreadable(t *testing.T) {
 // watch collects the events of a code; it is called before nodes start. next calls f, waits until nodes 1 and 2 are in
 // sync, and returns the text of the first such event since the call.
 func (b *bench) watch(wanted string) (next func(f func()) string) {
-	told := make(chan string, 10)
-	b.told = func(_ NodeID, code, text string) {
-		if code == wanted {
-			told <- text
-		}
-	}
+	told, drop := b.collect(wanted, "")
 	return func(f func()) string {
-		for len(told) > 0 {
-			<-told
-		}
+		drop()
 		f()
 		b.inSync(1, 2)
 		return <-told
+	}
+}
+
+// collect returns the texts of the events of a code that begin with prefix. drop discards those so far.
+func (b *bench) collect(wanted, prefix string) (texts <-chan string, drop func()) {
+	told := make(chan string, 100)
+	b.told = func(_ NodeID, code, text string) {
+		if code == wanted && strings.HasPrefix(text, prefix) {
+			told <- text
+		}
+	}
+	return told, func() {
+		for len(told) > 0 {
+			<-told
+		}
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"slices"
-	"sync"
 
 	"golang.org/x/sync/errgroup"
 
@@ -13,8 +12,8 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// A replica repeats the clones that it has missed, from its own copies of their sources (Y17). Nobody knows whether a
-// source is still what it was, so a chunk counts only if its digest is right afterwards. This file has both sides.
+// A replica repeats the clones that it has missed, from its own copies of their sources (Y17). A source may have
+// changed since, so a cloned chunk counts only if its digest matches the owner's. This file has both sides.
 
 const (
 	// recloneWork is the progress for a chunk that is cloned: it takes a small part of the time of a comparison.
@@ -46,6 +45,9 @@ func (s *resync) takeClones(d *difference, from vol.Seq, theirs vol.Chunks) (clo
 	for _, r := range missed {
 		clones.add(r)
 	}
+	if len(clones) == 0 {
+		return nil
+	}
 	clones = clones.within(d.all().Without(theirs))
 	d.remove(clones.chunks())
 	return clones
@@ -56,35 +58,27 @@ func (s *resync) takeClones(d *difference, from vol.Seq, theirs vol.Chunks) (clo
 func (s *resync) reclone(c Copy, clones cloneList) (left vol.Chunks) {
 	var calls errgroup.Group
 	calls.SetLimit(reclonesAtOnce)
-	var mu sync.Mutex
-	var equal vol.Chunks
 	for _, r := range clones {
 		// Calls end at multiples of their length, so that none divides a leaf of the map.
 		for at := r.start - r.start%lsfs.ClonedBlocksMax; at < r.end; at += lsfs.ClonedBlocksMax {
 			call := r.part(at, at+lsfs.ClonedBlocksMax)
 			calls.Go(func() error {
-				right := s.recloneRun(c, call)
+				s.recloneRun(c, call)
 				s.advance(int64((call.end-call.start)/wire.ChunkBlocks) * recloneWork)
-				mu.Lock()
-				defer mu.Unlock()
-				for _, chunk := range right {
-					equal.Add(chunk, chunk+1)
-					s.rest.done(chunk)
-				}
 				return nil
 			})
 		}
 	}
 	_ = calls.Wait()
-	return clones.chunks().Without(equal)
+	return clones.chunks().Without(s.rest.equal)
 }
 
-// recloneRun makes one call, and returns the chunks that are equal by it. Neither side needs a lock for its digests:
-// a block that changes meanwhile comes by the stream, behind the clone (Y17).
-func (s *resync) recloneRun(c Copy, r cloneRun) (equal []uint32) {
+// recloneRun makes one call, and marks the chunks with the right digest as done. Neither side needs a lock for its
+// digests: a block that changes meanwhile comes by the stream, behind the clone (Y17).
+func (s *resync) recloneRun(c Copy, r cloneRun) {
 	leave, err := s.lane.enter(s.ctx, 0)
 	if err != nil {
-		return nil
+		return
 	}
 	defer leave()
 	asked := r.chunks()
@@ -92,24 +86,23 @@ func (s *resync) recloneRun(c Copy, r cloneRun) (equal []uint32) {
 		SourceStart: r.from}
 	ours, err := digestsOf(s.ctx, c, c.Blocks(), b.First, b.Count)
 	if err != nil || len(ours) != int(b.Count)*sha256.Size {
-		return nil
+		return
 	}
 	rep, err := s.callBulk(wire.Reclone, wire.AppendReclone(wire.Begin(nil), &b), nil)
 	if err != nil || len(rep.Meta) != len(ours) {
-		return nil
+		return
 	}
 	cloned, _ := parseChunks(rep.Data, 0)
 	for chunk := range cloned.Within(vol.Chunks{asked}).All() {
 		at := (chunk - b.First) * sha256.Size
 		if bytes.Equal(rep.Meta[at:][:sha256.Size], ours[at:][:sha256.Size]) {
-			equal = append(equal, chunk)
+			s.rest.done(chunk)
 		}
 	}
-	return equal
 }
 
-// reclone clones chunks, except those that the live stream has changed (Y17). It returns the digests of all chunks that
-// were asked for, and the list of the cloned ones. It returns nothing if this node lacks the source, or the room.
+// reclone serves the owner's call. It skips the chunks that the live stream has changed (Y17). It returns the digests
+// of all requested chunks and the list of the cloned ones, or nothing if this node lacks the source or the room.
 func (f *filling) reclone(c Copy, meta []byte) (digests, cloned []byte, err error) {
 	b, err := wire.DecodeReclone(meta)
 	if err != nil {

@@ -68,17 +68,7 @@ func (m missedClones) await(done <-chan string) string {
 
 // watchDone returns the events at the ends of resyncs of a volume. begin drops those so far.
 func (b *bench) watchDone(id vol.ID) (done <-chan string, begin func()) {
-	told := make(chan string, 100)
-	b.told = func(_ NodeID, code, text string) {
-		if code == "resync-done" && strings.HasPrefix(text, fmt.Sprintf("volume %d:", id)) {
-			told <- text
-		}
-	}
-	return told, func() {
-		for len(told) > 0 {
-			<-told
-		}
-	}
+	return b.collect("resync-done", fmt.Sprintf("volume %d:", id))
 }
 
 // TestMissedClones (Y17): a replica repeats the clones that it has missed. It compares only the chunks that differ from
@@ -189,9 +179,9 @@ func TestVolumesMadeInAbsence(t *testing.T) {
 	}
 }
 
-// TestRecloneOnce (Y10, Y17): the link breaks when the replica has cloned all chunks, and stores the one that differs.
-// The next attempt neither clones nor compares the others again, and does not clone over that one. No attempt begins
-// while a reclone is under way (Y4).
+// TestRecloneOnce (Y10, Y17): the replica clones all chunks, and one of them differs. The link breaks while that chunk
+// is copied. The next attempt clones nothing, and compares no other chunk. No attempt begins while a reclone is under
+// way (Y4).
 func TestRecloneOnce(t *testing.T) {
 	t.Parallel()
 	const to = imageChunks * chunkBytes

@@ -40,7 +40,7 @@ type plan struct {
 	doors       bool                // nodes without a good copy forward requests of hosts, and know the ordered state
 	lists       bool                // replicas that were away are sent the blocks that they missed (Y11)
 	thin        bool                // hosts often unmap a whole run, so that chunks become holes (Y13)
-	spare       bool                // hosts clone whole chunks, to one that has no registers (Y17)
+	spare       bool                // hosts clone whole chunks into the spare chunk (Y17)
 	flood       int                 // 0, or so few bytes that writes are often postponed (L7)
 	births      bool                // a volume begins as a snapshot of another one
 	ram         [birthsMax + 1]bool // by volume: mirrored-ram
