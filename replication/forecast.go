@@ -75,11 +75,15 @@ func (q *resyncQueue) estimate(turns []*turn, now func() Instant) {
 }
 
 // leftOf returns the time left of a resync; 0: not known. For a waiting resync it is the time until all resyncs are
-// done. A running resync ends no later, because it gets faster when others end. Called with mu of the volume.
+// done. A running resync ends no later, because it gets faster when others end. So its own speed says too little until
+// that of all is known. Called with mu of the volume.
 func (q *resyncQueue) leftOf(p *progress) time.Duration {
 	q.mu.Lock()
-	all := q.forecast.left
+	all, measured := q.forecast.left, q.forecast.running.speed > 0
 	q.mu.Unlock()
+	if !measured {
+		return 0
+	}
 	if own := p.left(); p.total.Load() > 0 && (all == 0 || own < all) {
 		return own
 	}

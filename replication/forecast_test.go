@@ -81,6 +81,27 @@ func TestForecastSideBySide(t *testing.T) {
 	})
 }
 
+// TestForecastAwaitsAll (Y6): a resync that has a quarter of the rate gives no time before the whole rate is known.
+func TestForecastAwaitsAll(t *testing.T) {
+	n := &Node{}
+	q := &n.resyncs
+	q.active.Store(2)
+	own, other := &progress{sum: &q.forecast.running}, &progress{sum: &q.forecast.running}
+	own.expect(100)
+	other.expect(60)
+	var told []time.Duration
+	for now := second; now <= 4*second; now += second {
+		own.advance(1)
+		other.advance(3)
+		own.measure(now)
+		told = append(told, q.leftOf(own))
+		n.forecastResyncs(now)
+	}
+	if want := 36 * time.Second; slices.Max(told) != 0 || q.leftOf(own) != want {
+		t.Errorf("the time left was %v and is %v, want none and %v", told, q.leftOf(own), want)
+	}
+}
+
 // TestBacklog (Y6): a resync that waits counts with its estimate, and no longer when it runs.
 func TestBacklog(t *testing.T) {
 	n := &Node{}
