@@ -18,23 +18,11 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// voters waits until a node knows of so many.
-func (l *lab) voters(n *Node, count int) {
-	l.t.Helper()
-	l.await("voters", func() error {
-		if v := n.cluster.Voters(); len(v) != count {
-			return fmt.Errorf("voters %v", v)
-		}
-		return nil
-	})
-}
-
 // A volume that is made while a node is down is served by one that is up.
 func TestCreateWhileDown(t *testing.T) {
 	t.Parallel()
 	l, nodes := trio(t)
 	ctx := t.Context()
-	l.voters(nodes["b"], 3)
 	l.close(nodes["a"])
 	for _, name := range []string{"vm1", "vm2", "vm3"} {
 		if _, err := nodes["b"].Volumes.CreateVolume(ctx, VolumeSpec{Name: name, Size: 64 << 20, AnyHost: true}); err != nil {
@@ -62,7 +50,6 @@ func TestRebuildBesideLostVolumes(t *testing.T) {
 	l, nodes := trio(t)
 	ctx := t.Context()
 	a, b := nodes["a"], nodes["b"]
-	l.voters(b, 3)
 	if err := a.Settings.SetRebuild(ctx, true, time.Second); err != nil {
 		t.Fatal(err)
 	}
@@ -127,7 +114,6 @@ func TestRemoveLostNode(t *testing.T) {
 	l, nodes := trio(t)
 	ctx := t.Context()
 	a, b := nodes["a"], nodes["b"]
-	l.voters(b, 3)
 	var names []string
 	for i := range 6 {
 		names = append(names, fmt.Sprintf("vm%d", i))
@@ -193,7 +179,6 @@ func TestMaintenanceOfTwo(t *testing.T) {
 	l, nodes := trio(t)
 	ctx := t.Context()
 	a, b := nodes["a"], nodes["b"]
-	l.voters(a, 3)
 	l.takeOut(a, "c")
 	if _, hurt, err := a.Maintenance.SetMaintenance(ctx, "b", true, false, false); !errors.Is(err, ErrRefused) || len(hurt) == 0 ||
 		!strings.Contains(err.Error(), "quorum") {
@@ -298,7 +283,6 @@ func TestPromoteOnlyCopy(t *testing.T) {
 	l, nodes := trio(t)
 	ctx := t.Context()
 	a, b, c := nodes["a"], nodes["b"], nodes["c"]
-	l.voters(c, 3)
 	if _, err := a.Volumes.CreateVolume(ctx, VolumeSpec{Name: "vm", Size: 64 << 20, AnyHost: true}); err != nil {
 		t.Fatal(err)
 	}
@@ -391,7 +375,6 @@ func TestSilentNode(t *testing.T) {
 	l, nodes := trio(t)
 	ctx := t.Context()
 	a := nodes["a"]
-	l.voters(a, 3)
 	if _, err := a.Volumes.CreateVolume(ctx, VolumeSpec{Name: "vm", Size: 64 << 20, AnyHost: true}); err != nil {
 		t.Fatal(err)
 	}
@@ -449,7 +432,6 @@ func TestCancelLastGoodCopy(t *testing.T) {
 	l, nodes := trio(t)
 	ctx := t.Context()
 	a := nodes["a"]
-	l.voters(a, 3)
 	if _, err := a.Volumes.CreateVolume(ctx, VolumeSpec{Name: "vm", Size: 64 << 20, AnyHost: true, Copies: 1}); err != nil {
 		t.Fatal(err)
 	}
@@ -481,7 +463,6 @@ func TestNameOfDeletedVolume(t *testing.T) {
 	l, nodes := trio(t)
 	ctx := t.Context()
 	a := nodes["a"]
-	l.voters(a, 3)
 	for _, name := range []string{"vm1", "vm2", "vm3"} {
 		if _, err := a.Volumes.CreateVolume(ctx, VolumeSpec{Name: name, Size: 64 << 20, AnyHost: true}); err != nil {
 			t.Fatal(err)
@@ -517,7 +498,6 @@ func TestNoQuorum(t *testing.T) {
 	l, nodes := trio(t)
 	ctx := t.Context()
 	a := nodes["a"]
-	l.voters(a, 3)
 	if _, err := a.Volumes.CreateVolume(ctx, VolumeSpec{Name: "vm", Size: 64 << 20, AnyHost: true}); err != nil {
 		t.Fatal(err)
 	}
@@ -536,7 +516,6 @@ func TestMaintenanceAskedAgain(t *testing.T) {
 	l, nodes := trio(t)
 	ctx := t.Context()
 	a := nodes["a"]
-	l.voters(a, 3)
 	if _, err := a.Volumes.CreateVolume(ctx, VolumeSpec{Name: "vm", Size: 64 << 20, AnyHost: true}); err != nil {
 		t.Fatal(err)
 	}
@@ -605,7 +584,6 @@ func (p frozenPeers) MoveVolume(ctx context.Context, _ replication.NodeID, _, _,
 func TestOwnerStandsStill(t *testing.T) {
 	t.Parallel()
 	l, nodes := trio(t)
-	l.voters(nodes["a"], 3)
 	if _, err := nodes["a"].Volumes.CreateVolume(t.Context(),
 		VolumeSpec{Name: "vm", Size: 64 << 20, AnyHost: true}); err != nil {
 		t.Fatal(err)

@@ -42,7 +42,21 @@ func trio(t *testing.T) (*lab, map[string]*Node) {
 		}
 		nodes[name] = l.open(c)
 	}
+	for _, n := range nodes {
+		l.voters(n, 3) // a node serves a moment before it votes, and none may stop until then
+	}
 	return l, nodes
+}
+
+// voters waits until a node knows of so many.
+func (l *lab) voters(n *Node, count int) {
+	l.t.Helper()
+	l.await("voters", func() error {
+		if v := n.cluster.Voters(); len(v) != count {
+			return fmt.Errorf("voters %v", v)
+		}
+		return nil
+	})
 }
 
 // settled waits until a volume has exactly these copies, all in sync, and a serving owner.
