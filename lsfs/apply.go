@@ -151,7 +151,7 @@ func (s *state) applyMove(r format.Record) {
 			continue
 		}
 		if s.replaying {
-			s.segs.Visit(m.New.Segment()) // filled beside the log (see tiers), it may be free in the root
+			s.segs.Visit(m.New.Segment(), streamCold) // filled beside the log (see tiers), it may be free in the root
 		}
 		var e format.Entry
 		format.ParseEntry(at, &e)

@@ -126,8 +126,10 @@ func (s *state) ref(b BID, e *format.BlockEntry) {
 		if !s.replaying && !s.adopting && !e.Striped {
 			format.Invariant("REFS", "identity %d is referred to but dead", b)
 		}
-		if s.replaying {
-			s.segs.Visit(e.Addr.Segment()) // a stripe, or the cleaner moved it there while only a pin kept it alive
+		if s.replaying && e.Striped {
+			s.segs.Visit(e.Addr.Segment(), streamLog)
+		} else if s.replaying {
+			s.segs.Visit(e.Addr.Segment(), streamCold) // the cleaner moved it there while only a pin kept it alive
 		}
 		s.born(b, e)
 		return

@@ -204,7 +204,7 @@ func (s *loader) loadRoot(checkpoint uint64, extents []format.Extent) (*format.R
 		return nil, err
 	}
 	if p.Segment != format.NoSegment {
-		t.Visit(p.Segment)
+		t.Visit(p.Segment, streamLog)
 	}
 	for _, x := range extents {
 		s.claim(x.Addr.Segment(), int32(roundUp(x.Len)))

@@ -216,10 +216,10 @@ func (s *loader) replayWindow(r *logReader, w *window, known uint64) (end *forma
 	for i := range w.commits {
 		x := &w.commits[i]
 		s.scratch = append(s.scratch[:0], all[i]...)
+		s.segs.Visit(x.commit.Segment, streamLog)
 		if err := s.replayCommit(&x.commit, x.progress); err != nil {
 			return nil, fmt.Errorf("replay commit %d: %w", x.commit.Seq, err)
 		}
-		s.segs.Visit(x.commit.Segment)
 		s.stats.ops.Add(int64(x.commit.Records))
 		// BOUNDED: the next start replays it again, until there is a checkpoint.
 		s.ckpt.backlog.bytes.Add(int64(x.commit.Total))

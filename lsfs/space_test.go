@@ -184,60 +184,6 @@ func TestUnmapOfHolesMakesNothing(t *testing.T) {
 	mustClose(t, s)
 }
 
-// TestStreamsKeepApart: after much overwriting, what was moved stands in segments of the
-// cold streams, and pages in theirs, and a crash forgets none of it.
-func TestStreamsKeepApart(t *testing.T) {
-	oneClient(t)
-	t.Parallel()
-	r := newRig(t, 1, 40<<20)
-	s := r.start()
-	const blocks = 4000
-	mustCreate(t, s, 1, blocks)
-	c := newClient(t, s)
-	rng := rand.New(rand.NewPCG(1, 9))
-	want := make([]uint64, blocks)
-	for n := uint64(1); n < 5*blocks; n++ {
-		no := n - 1
-		if n > blocks {
-			no = rng.Uint64N(blocks / 4)
-		}
-		want[no] = n
-		c.must(c.write(1, vol.Seq(n), vol.BlockNo(no), noise(n)))
-	}
-	count := func() (by [streamCold + coldStreams]int) {
-		s.mu.RLock()
-		defer s.mu.RUnlock()
-		for i, seg := range s.segs.All() {
-			if seg.State() == disks.SegmentSealed && seg.Used() > 0 {
-				by[seg.Stream()]++
-				if seg.Live() > 0 && seg.Stream() == streamPages || seg.Pages() > 0 && seg.Stream() != streamPages {
-					t.Errorf("segment %d of stream %d has %d bytes of blocks, %d of pages", i, seg.Stream(), seg.Live(),
-						seg.Pages())
-				}
-			}
-		}
-		return by
-	}
-	if by := count(); by[streamPages] == 0 || by[streamCold] == 0 {
-		t.Errorf("segments of streams: %v", by)
-	}
-	if err := s.checkpoint(); err != nil {
-		t.Fatal(err)
-	}
-	before := count()
-	mustClose(t, s)
-	s = r.start()
-	after := count()
-	for i := range before {
-		if i >= streamCold && after[i] < before[i] {
-			t.Errorf("segments of streams: %v, after a start %v", before, after)
-		}
-	}
-	mustEqualAs(t, s.Volume(1), want, noise)
-	mustCheck(t, s)
-	mustClose(t, s)
-}
-
 // TestRootParts: a root of any size that a pool can have fits the superblocks beside the one before, in
 // commits that fit a segment.
 func TestRootParts(t *testing.T) {

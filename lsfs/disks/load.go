@@ -76,12 +76,16 @@ func (t *Segments) Claim(n uint32, stream uint8) {
 	}
 }
 
-// Visit marks a segment that the log went through.
-func (t *Segments) Visit(n uint32) {
+// Visit marks a segment that the log went through or names, before its blocks are counted. If it is empty in the root,
+// its label may be that of an earlier use. Then it gets the label stream.
+func (t *Segments) Visit(n uint32, stream uint8) {
 	t.unfree(n)
 	t.setState(n, SegmentSealed)
 	if t.visited == nil {
 		t.visited = make([]bool, len(t.all))
+	}
+	if !t.visited[n] && t.all[n].Used() == 0 {
+		t.Label(n, stream)
 	}
 	t.visited[n] = true
 }

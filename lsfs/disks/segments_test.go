@@ -121,7 +121,8 @@ func TestLoad(t *testing.T) {
 		s.Open(n, uint8(n))
 		s.Seal(n, uint64(n)<<8)
 	}
-	s.AddLive(format.MakeAddr(1, 1), 50)
+	s.AddLive(format.MakeAddr(1, 1), 30)
+	s.AddLive(format.MakeAddr(4, 1), 20)
 	var root format.Root
 	s.Cut(1, false, &root)
 	s.ledger = ledger{} // the root keeps the lists
@@ -134,7 +135,9 @@ func TestLoad(t *testing.T) {
 			t.Fatalf("%d segments are free, %d bytes live", s.Free(), s.Data())
 		}
 		s.Claim(6, 1)
-		s.Visit(7)
+		s.Visit(4, 2) // it has blocks, and keeps its label
+		s.Visit(7, 3)
+		s.Visit(7, 2)
 		s.Resume(8, 900, 1, true)
 	}
 	want := map[uint32]SegmentState{0: SegmentQuarantine, 1: SegmentSealed, 2: SegmentQuarantine, 6: SegmentQuarantine,
@@ -144,8 +147,11 @@ func TestLoad(t *testing.T) {
 			t.Errorf("segment %d is %v, want %v", n, got, state)
 		}
 	}
-	if s.Free() != 22 || s.At(1).Written() != 1<<8 || s.At(7).Written() != 900 || s.At(1).Stream() != 1 {
+	if s.Free() != 22 || s.At(1).Written() != 1<<8 || s.At(7).Written() != 900 {
 		t.Errorf("%d free, ages %d and %d", s.Free(), s.At(1).Written(), s.At(7).Written())
+	}
+	if s.At(4).Stream() != 4 || s.At(7).Stream() != 3 {
+		t.Errorf("labels %d and %d", s.At(4).Stream(), s.At(7).Stream())
 	}
 	root.Live[1], s.At(1).state = 50, SegmentGone
 	if err := s.Load(&root); err == nil {
