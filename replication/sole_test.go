@@ -158,7 +158,7 @@ func TestSoleMissed(t *testing.T) {
 	c = listing(2)
 	b.inSync(1, 2)
 	b.stop(2, c)
-	b.inSync(1)
+	a.awaitSole(t)
 	bad := unreadableAt(t, a, used)
 	if err := a.do(&Request{Op: OpWrite, Off: uint64(bad), Len: blockSize, Data: want[:blockSize]}); !errors.Is(err,
 		ErrMedium) {
@@ -180,6 +180,16 @@ func TestSoleMissed(t *testing.T) {
 		return a.store.Volume(1).Read(t.Context(), 0, make([]byte, size)) == nil
 	})
 	b.equal()
+}
+
+// awaitSole waits until the node knows that it has the only good copy. The record says so a moment earlier.
+func (n *testNode) awaitSole(t *testing.T) {
+	v := n.Volume(1)
+	eventually(t, "the owner knows that it is alone", func() bool {
+		v.mu.Lock()
+		defer v.mu.Unlock()
+		return v.owner.sole(v.g)
+	})
 }
 
 // unreadableAt finds an offset to which the node's own metadata does not lead any more.
