@@ -39,6 +39,15 @@ func (v *Volume) originAt(node NodeID) SnapshotCopy {
 	return x
 }
 
+// waitFor begins the wait for a replica to get an operation. It returns nil if its volume has no record here.
+func (n *Node) waitFor(r replicaOf, point vol.Seq) *originWait {
+	v := n.Volume(r.volume)
+	if v == nil || v.policy.members.Load() == nil {
+		return nil
+	}
+	return &originWait{of: r, point: point, policy: &v.policy, seen: n.now()}
+}
+
 // noteParent remembers the volume of which the origin is a snapshot. If the origin is deleted, a new replica begins as
 // that volume instead (Y17).
 func (v *Volume) noteParent(origin vol.ID) {

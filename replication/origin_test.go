@@ -6,6 +6,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/twinsan/twinsan/vol"
 )
@@ -14,8 +16,16 @@ import (
 // changed are compared, also if it has grown, and the maps are shared as at the owner.
 func TestClonesOnNewPool(t *testing.T) {
 	t.Parallel()
+	for name, breaks := range map[string]bool{"at once": false, "at the second attempt": true} {
+		t.Run(name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { clonesOnNewPool(t, breaks) }) })
+	}
+}
+
+func clonesOnNewPool(t *testing.T, breaks bool) {
 	const size, first, clones = 8 * chunkBytes, vol.ID(20), 5
 	b := newBench(t)
+	b.inVirtualTime()
+	defer b.stopAll()
 	var mu sync.Mutex
 	done := map[vol.ID]string{}
 	b.told = func(_ NodeID, code, text string) {
@@ -26,8 +36,8 @@ func TestClonesOnNewPool(t *testing.T) {
 			done[id] = text
 		}
 	}
-	nodes, _, leave := b.listing(size)
-	a := nodes[1]
+	_, start, _ := b.onDisks(2)
+	a, c := b.pairBy(start, size)
 	a.write(t, 0, pattern(1, size))
 	if err := a.Volume(1).TakeSnapshot(t.Context(), 10); err != nil {
 		t.Fatal(err)
@@ -37,7 +47,7 @@ func TestClonesOnNewPool(t *testing.T) {
 		b.cloneAs(id, size+uint64(id-first)*blockSize, 10)
 		a.writeTo(t, id, uint64(id-first)*chunkBytes, pattern(uint64(id), blockSize))
 	}
-	leave(2)
+	b.stop(2, c)
 	for id := first; id < first+clones; id++ {
 		b.inSyncAs(id, 1)
 	}
@@ -45,7 +55,15 @@ func TestClonesOnNewPool(t *testing.T) {
 	clear(done)
 	mu.Unlock()
 
-	nodes[2] = b.start(2)
+	_, startNew, _ := b.onDisks(2)
+	release := a.stopsAt(t, 0, func() { c = startNew(2) })
+	time.Sleep(2 * originPatience)
+	if v := a.Volume(1); breaks {
+		v.mu.Lock()
+		v.owner.syncing[2].breakOff()
+		v.mu.Unlock()
+	}
+	release()
 	for id := first; id < first+clones; id++ {
 		var text string
 		eventually(t, "the clone is filled", func() bool {
@@ -59,7 +77,7 @@ func TestClonesOnNewPool(t *testing.T) {
 		}
 		b.equalAs(id)
 	}
-	if own, got := a.store.Stats().Pages, nodes[2].store.Stats().Pages; own+own/10 < got {
+	if own, got := a.store.Stats().Pages, c.store.Stats().Pages; own+own/10 < got {
 		t.Errorf("the new pool has %d pages of metadata, the owner's %d", got, own)
 	}
 }

@@ -207,14 +207,14 @@ func (p *dialer) up(l *link.Link, g *wire.Greeting) {
 	p.wasUp = true
 	p.echoed.Store(0)
 	p.unheard.Store(0)
-	p.link.Store(l)
-	p.trouble.Store(nil)
-	n.log.Info("link up", "peer", p.id, "incarnation", g.Incarnation)
 	at := map[vol.ID]wire.Position{}
 	for _, pos := range g.Replicas {
 		at[vol.ID(pos.Volume)] = pos
 	}
-	p.stood.Store(&at)
+	p.stood.Store(&at) // a tick may start resyncs as soon as there is a link
+	p.link.Store(l)
+	p.trouble.Store(nil)
+	n.log.Info("link up", "peer", p.id, "incarnation", g.Incarnation)
 	now := n.now()
 	for _, v := range *n.volumes.Load() {
 		v.event(func(g *reign.Machine) { g.Answered(now, p.id) })

@@ -37,9 +37,9 @@ func (v *Volume) startResyncs() {
 		s.turn.work = missing(v.g.Record(), from, v.next, v.size.Load()/blockSize)
 		s.turn.of, s.turn.from = replicaOf{v.id, r.Node}, from
 		if x := v.originAt(r.Node); x != nil && from == 0 {
-			s.turn.origin, s.turn.originPoint, from = replicaOf{x.Volume(), r.Node}, x.Point().Seq, born.Seq
+			s.turn.origin, from = v.node.waitFor(replicaOf{x.Volume(), r.Node}, x.Point().Seq), born.Seq
 		} else if p := v.parent(); p != nil && from == 0 {
-			s.turn.origin, s.turn.originPoint = replicaOf{p.source, r.Node}, born.Seq // it waits only for a first copy
+			s.turn.origin = v.node.waitFor(replicaOf{p.source, r.Node}, born.Seq) // it waits only for a first copy
 		}
 		s.turn.estimate = func() (int64, error) { return s.estimate(from) }
 		s.ctx, s.cancel = context.WithCancel(v.node.ctx)

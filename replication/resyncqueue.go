@@ -36,6 +36,7 @@ type resyncQueue struct {
 	mu       sync.Mutex
 	waiting  []*turn
 	turns    map[replicaOf]*turn // waiting and running ones
+	ticked   Instant
 	forecast forecast
 }
 
@@ -46,9 +47,9 @@ type turn struct {
 	start  chan struct{} // closed when it may run; nil: it is not in the queue
 	runs   bool          // between enter and leave
 
-	// The first copy of a clone waits for the resync that brings its origin (C8), or else its parent (Y17).
-	of, origin        replicaOf
-	from, originPoint vol.Seq // where the replica stands, and the operation that took the origin
+	of     replicaOf
+	from   vol.Seq     // where the replica stands
+	origin *originWait // nil: it waits for no other resync
 
 	// For the forecast.
 	estimate func() (bytes int64, err error) // may do I/O
@@ -62,10 +63,29 @@ type replicaOf struct {
 	node   NodeID
 }
 
-// awaitsOrigin returns true if another resync brings the origin of t's volume, and is no less urgent. Called with mu.
+// originWait makes the first copy of a clone wait for the resync that brings its origin (C8), or else its parent (Y17).
+type originWait struct {
+	of     replicaOf
+	point  vol.Seq // the operation that took the origin
+	policy *policy // of the origin's volume
+	seen   Instant // when that resync was last in the queue, or the wait began
+}
+
+// originPatience is how long a clone waits for such a resync while none is in the queue. It may be added later, or
+// pause after a failure (Y12). The pauses of one that is blocked are longer.
+const originPatience = 3 * retryFirst
+
+// awaitsOrigin returns true if another resync brings the origin of t's volume and is no less urgent, or if one is
+// expected. Called with mu.
 func (q *resyncQueue) awaitsOrigin(t *turn) bool {
-	o := q.turns[t.origin]
-	return o != nil && o.from < t.originPoint && o.copies <= t.copies
+	w := t.origin
+	if w == nil {
+		return false
+	}
+	if o := q.turns[w.of]; o != nil {
+		return o.from < w.point && o.copies <= t.copies
+	}
+	return q.ticked < w.seen.After(originPatience) && !slices.Contains(*w.policy.members.Load(), w.of.node)
 }
 
 // mayJoin returns true if t may begin while so many resyncs run.
@@ -145,6 +165,19 @@ func (q *resyncQueue) enter(ctx context.Context, t *turn) error {
 
 func (q *resyncQueue) leave() {
 	q.active.Add(-1)
+	q.dispatch()
+}
+
+// tick notes which resyncs of origins are in the queue, and dispatches.
+func (q *resyncQueue) tick(now Instant) {
+	q.mu.Lock()
+	q.ticked = now
+	for _, t := range q.waiting {
+		if t.origin != nil && q.turns[t.origin.of] != nil {
+			t.origin.seen = now
+		}
+	}
+	q.mu.Unlock()
 	q.dispatch()
 }
 

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/twinsan/twinsan/replication/wire"
 	"github.com/twinsan/twinsan/vol"
@@ -29,6 +30,24 @@ func TestResyncAtOnce(t *testing.T) {
 		}
 		if x.leave(&q); q.active.Load() != 0 {
 			t.Errorf("%d run", q.active.Load())
+		}
+	}
+}
+
+// TestOriginExpected (C8): a clone waits a moment for a resync of its origin that is not in the queue, unless that
+// volume is in sync.
+func TestOriginExpected(t *testing.T) {
+	for _, x := range []struct {
+		inSync []NodeID
+		waited time.Duration
+		begins bool
+	}{{[]NodeID{1}, retryFirst, false}, {[]NodeID{1}, originPatience, true}, {[]NodeID{1, 2}, 0, true}} {
+		var q resyncQueue
+		origin := &originWait{of: replicaOf{1, 2}, policy: &policy{}, seen: second}
+		origin.policy.members.Store(&x.inSync)
+		q.add(&turn{origin: origin})
+		if q.tick(second.After(x.waited)); (q.active.Load() == 1) != x.begins {
+			t.Errorf("%+v: %d run", x, q.active.Load())
 		}
 	}
 }

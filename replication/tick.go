@@ -36,7 +36,7 @@ func (n *Node) ticker() {
 				v.tick(now)
 			}
 		}
-		n.resyncs.dispatch()
+		n.resyncs.tick(now)
 		n.adjustResyncs(now)
 		n.forecastResyncs(now)
 		if err := n.pool.Failure(); err != nil {
