@@ -120,6 +120,14 @@ func (b *bench) collect(wanted, prefix string) (texts <-chan string, drop func()
 	}
 }
 
+// useAllInResyncs lets resyncs use all that the newest feature level has.
+func (n *Node) useAllInResyncs() {
+	n.SendMissed()
+	n.SendSparse()
+	n.ClearHoles()
+	n.Reclone()
+}
+
 // listing starts nodes 1 and 2 with one volume, which send each other missed blocks. start starts one of them again,
 // and leave stops one, so that the other one owns the volume alone.
 func (b *bench) listing(size uint64) (nodes []*testNode, start func(id NodeID, fresh bool), leave func(gone NodeID)) {
@@ -127,10 +135,7 @@ func (b *bench) listing(size uint64) (nodes []*testNode, start func(id NodeID, f
 	nodes = make([]*testNode, 3)
 	start = func(id NodeID, fresh bool) {
 		nodes[id] = b.startOn(id, paths[id], fresh)
-		nodes[id].SendMissed()
-		nodes[id].SendSparse()
-		nodes[id].ClearHoles()
-		nodes[id].Reclone()
+		nodes[id].useAllInResyncs()
 	}
 	start(1, true)
 	start(2, true)

@@ -261,10 +261,7 @@ func (p *process) allowFeatures(all bool) {
 	p.CarryLost()
 	if all {
 		p.store.RaiseRoot(format.RootVersion)
-		p.SendMissed()
-		p.SendSparse()
-		p.ClearHoles()
-		p.Reclone()
+		p.useAllInResyncs()
 		p.OpenDoors()
 	}
 }

@@ -38,6 +38,7 @@ func clonesOnNewPool(t *testing.T, breaks bool) {
 	}
 	_, start, _ := b.onDisks(2)
 	a, c := b.pairBy(start, size)
+	a.useAllInResyncs()
 	a.write(t, 0, pattern(1, size))
 	if err := a.Volume(1).TakeSnapshot(t.Context(), 10); err != nil {
 		t.Fatal(err)

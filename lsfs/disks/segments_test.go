@@ -147,7 +147,7 @@ func TestLoad(t *testing.T) {
 			t.Errorf("segment %d is %v, want %v", n, got, state)
 		}
 	}
-	if s.Free() != 22 || s.At(1).Written() != 1<<8 || s.At(7).Written() != 900 {
+	if s.Free() != 22 || s.At(1).Written() != 1<<8 || s.At(7).Written() != 900 || s.At(1).Stream() != 1 {
 		t.Errorf("%d free, ages %d and %d", s.Free(), s.At(1).Written(), s.At(7).Written())
 	}
 	if s.At(4).Stream() != 4 || s.At(7).Stream() != 3 {
