@@ -63,8 +63,8 @@ func TestStreamsKeepApart(t *testing.T) {
 	mustClose(t, s)
 }
 
-// TestReplayFindsStreams: a root has the label of a free segment from its last use. What is stored there afterwards
-// must not count as pages or as packed after a crash, or it would never be packed.
+// TestReplayFindsStreams: a free segment keeps its old label in the root. If it is filled after the checkpoint, replay
+// must give it the right label. Otherwise its blocks may never be packed.
 func TestReplayFindsStreams(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, 1, 64<<20, 64<<20).stripeOften()

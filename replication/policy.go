@@ -31,9 +31,10 @@ func (p *policy) names(id ReplicaID) bool {
 	return slices.ContainsFunc(*p.replicas.Load(), func(r Replica) bool { return r.ID == id })
 }
 
+// inSync returns true if the copy on a node is in sync, as the record says.
+func (p *policy) inSync(node NodeID) bool { return slices.Contains(*p.members.Load(), node) }
+
 // counts returns true if a replica is in sync, as the record says.
 func (p *policy) counts(id ReplicaID) bool {
-	return slices.ContainsFunc(*p.replicas.Load(), func(r Replica) bool {
-		return r.ID == id && slices.Contains(*p.members.Load(), r.Node)
-	})
+	return slices.ContainsFunc(*p.replicas.Load(), func(r Replica) bool { return r.ID == id && p.inSync(r.Node) })
 }

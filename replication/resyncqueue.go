@@ -71,8 +71,8 @@ type originWait struct {
 	seen   Instant // when that resync was last in the queue, or the wait began
 }
 
-// originPatience is how long a clone waits for such a resync while none is in the queue. It may be added later, or
-// pause after a failure (Y12). The pauses of one that is blocked are longer.
+// originPatience is how long a clone waits if its origin's resync is not in the queue. That covers a late start and the
+// first pauses after a failure (Y12). A blocked resync pauses longer, so it does not hold the clones back for ever.
 const originPatience = 3 * retryFirst
 
 // awaitsOrigin returns true if another resync brings the origin of t's volume and is no less urgent, or if one is
@@ -85,7 +85,7 @@ func (q *resyncQueue) awaitsOrigin(t *turn) bool {
 	if o := q.turns[w.of]; o != nil {
 		return o.from < w.point && o.copies <= t.copies
 	}
-	return q.ticked < w.seen.After(originPatience) && !slices.Contains(*w.policy.members.Load(), w.of.node)
+	return q.ticked < w.seen.After(originPatience) && !w.policy.inSync(w.of.node)
 }
 
 // mayJoin returns true if t may begin while so many resyncs run.
