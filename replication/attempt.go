@@ -203,6 +203,9 @@ func (s *resync) places(now Instant) quota {
 	return quota{lane: own, gate: resyncsAtOnce * own}
 }
 
+// step returns how many chunks the next call may reclone or clear, if most is its bound on an idle node.
+func (s *resync) step(most uint32) uint32 { return s.v.node.throttle.step(s.v.node.now(), most) }
+
 // begins records the work of this attempt. away is nil if there is no list of what the replica missed. resumed is the
 // rest of an earlier attempt, whose schedule still ends at the same time, or nil.
 func (s *resync) begins(from vol.Seq, d difference, away *absence, resumed *unfinished) {

@@ -2,6 +2,7 @@ package replication
 
 import (
 	"encoding/binary"
+	"iter"
 
 	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/replication/wire"
@@ -34,27 +35,45 @@ func (s *resync) takeHoles(d *difference, c Copy) vol.Chunks {
 }
 
 // clear has the replica make holes of chunks, with this version. It returns the chunks that have to be compared
-// instead. After an error these are all the rest, and comparing them meets the cause.
-func (s *resync) clear(holes vol.Chunks, version vol.Seq) (left vol.Chunks) {
+// instead. After an error these are all the rest, and comparing them meets the cause. live: hosts are served, so the
+// calls give way to them.
+func (s *resync) clear(holes vol.Chunks, version vol.Seq, live bool) (left vol.Chunks) {
 	var empty vol.Chunks
 	if holes.Count() > clearChunks {
 		empty = holesAt(s.ctx, s.link, s.v.id, holes)
 	}
-	return s.clearBy(clearChunks, holes.Without(empty), version).Union(s.clearBy(clearEmptyChunks, empty, version))
+	filled := holes.Without(empty)
+	calls := filled.Parts(clearChunks)
+	if live {
+		calls = s.inSteps(calls)
+	}
+	left = s.clearBy(calls, filled, version, live)
+	return left.Union(s.clearBy(empty.Parts(clearEmptyChunks), empty, version, live))
 }
 
-// clearBy is clear with so many chunks in a call.
-func (s *resync) clearBy(each uint32, holes vol.Chunks, version vol.Seq) (left vol.Chunks) {
-	head := binary.LittleEndian.AppendUint64(wire.Begin(nil), uint64(version))
+// inSteps divides calls of clearChunks further while hosts write (Y6).
+func (s *resync) inSteps(calls iter.Seq[vol.Chunks]) iter.Seq[vol.Chunks] {
+	return func(yield func(vol.Chunks) bool) {
+		for call := range calls {
+			for step := range call.Parts(s.step(clearChunks)) {
+				if !yield(step) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// clearBy is clear for holes that are divided into calls.
+func (s *resync) clearBy(calls iter.Seq[vol.Chunks], holes vol.Chunks, version vol.Seq, live bool) (left vol.Chunks) {
 	var equal vol.Chunks
 	unasked := holes.Count()
-	for some := range holes.Parts(each) {
-		rep, err := s.callBulk(wire.Clear, head, appendChunks(some, wire.MaxData))
+	for some := range calls {
+		cleared, err := s.clearSome(some, version, live)
 		if err != nil {
 			break
 		}
-		cleared, _ := parseChunks(rep.Data, 0)
-		for chunk := range cleared.Within(some).All() {
+		for chunk := range cleared.All() {
 			equal.Add(chunk, chunk+1)
 			if s.rest != nil {
 				s.rest.done(chunk)
@@ -65,6 +84,24 @@ func (s *resync) clearBy(each uint32, holes vol.Chunks, version vol.Seq) (left v
 	}
 	s.advance(int64(unasked) * blockSize)
 	return holes.Without(equal)
+}
+
+// clearSome makes one call, and returns the chunks that the replica has cleared.
+func (s *resync) clearSome(chunks vol.Chunks, version vol.Seq, live bool) (vol.Chunks, error) {
+	if live {
+		leave, err := s.lane.enter(s.ctx, 0)
+		if err != nil {
+			return nil, err
+		}
+		defer leave()
+	}
+	head := binary.LittleEndian.AppendUint64(wire.Begin(nil), uint64(version))
+	rep, err := s.callBulk(wire.Clear, head, appendChunks(chunks, wire.MaxData))
+	if err != nil {
+		return nil, err
+	}
+	cleared, _ := parseChunks(rep.Data, 0)
+	return cleared.Within(chunks), nil
 }
 
 // clear makes holes of chunks, and returns the list of them. The owner has seen the holes without a lock, so a chunk

@@ -16,6 +16,8 @@ import (
 // changed since, so a cloned chunk counts only if its digest matches the owner's. This file has both sides.
 
 const (
+	// recloneChunks bounds the chunks of one call.
+	recloneChunks = lsfs.ClonedBlocksMax / wire.ChunkBlocks
 	// recloneWork is the progress for a chunk that is cloned: it takes a small part of the time of a comparison.
 	recloneWork = chunkBytes / 16
 	// reclonesAtOnce calls let both nodes read the metadata for their digests at the same time. The stream may wait
@@ -59,9 +61,11 @@ func (s *resync) reclone(c Copy, clones cloneList) (left vol.Chunks) {
 	var calls errgroup.Group
 	calls.SetLimit(reclonesAtOnce)
 	for _, r := range clones {
-		// Calls end at multiples of their length, so that none divides a leaf of the map.
-		for at := r.start - r.start%lsfs.ClonedBlocksMax; at < r.end; at += lsfs.ClonedBlocksMax {
-			call := r.part(at, at+lsfs.ClonedBlocksMax)
+		for at := r.start; at < r.end; {
+			// Calls end at multiples of their length, so that none divides a leaf of the map.
+			length := vol.BlockNo(s.step(recloneChunks)) * wire.ChunkBlocks
+			call := r.part(at, at-at%length+length)
+			at = call.end
 			calls.Go(func() error {
 				s.recloneRun(c, call)
 				s.advance(int64((call.end-call.start)/wire.ChunkBlocks) * recloneWork)

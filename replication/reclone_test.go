@@ -5,12 +5,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs"
+	"github.com/twinsan/twinsan/replication/wire"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -238,6 +241,59 @@ func TestCloneRolledBack(t *testing.T) {
 	if text := m.resync(done); len(clones) > 0 || !strings.Contains(text, " 0 bytes sent") {
 		t.Errorf("the owner has noted %v; %s", clones, text)
 	}
+}
+
+// TestStepsBesideWrites (Y6): the live stream waits for each reclone and each clear. So beside the writes of hosts they
+// are short, and each takes a place at the gate.
+func TestStepsBesideWrites(t *testing.T) {
+	const image = imageChunks * chunkBytes
+	for name, c := range map[string]struct {
+		kind lsfs.OpKind
+		want []uint32 // chunks of each operation, sorted
+	}{
+		"reclones": {lsfs.OpReclone, []uint32{10, 12, 16, 16, 16}},
+		"clears":   {lsfs.OpClear, []uint32{6, 64}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			b := newBench(t)
+			var m missedClones
+			lengths := make(chan uint32, imageChunks)
+			b.wrapPool(2, func(p Pool) Pool {
+				return meddled{Pool: p, append: func(op *lsfs.Op) {
+					if op.Kind == c.kind && op.Volume == 1 && op.Start < 3*image/blockSize {
+						lengths <- op.Count / wire.ChunkBlocks
+						if q := &m.owner.resyncs; q.scheduled.underWay()+q.unscheduled.underWay() == 0 {
+							t.Error("the call has not passed the gate")
+						}
+					}
+				}}
+			})
+			m = newMissedClones(t, b)
+			m.cloneImage(image, 2, 0, CloneBytesMax)
+			m.owner.unmap(t, 0, image)
+			m.owner.SetResyncLatency(BearableLatency)
+			m.owner.throttle.mu.Lock()
+			m.owner.throttle.write = foreground{usual: float64(time.Millisecond), heard: m.owner.now().After(time.Hour)}
+			m.owner.throttle.mu.Unlock()
+			m.back()
+			m.inSync(1, 2)
+			var got []uint32
+			for len(lengths) > 0 {
+				got = append(got, <-lengths)
+			}
+			if slices.Sort(got); !slices.Equal(got, c.want) {
+				t.Errorf("operations of %v chunks, want %v", got, c.want)
+			}
+			m.equal()
+		})
+	}
+}
+
+func (g *chunkGate) underWay() int32 {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.flying
 }
 
 // TestRecloneFails (Y17): the chunks of a clone that the replica cannot store are compared, in the same attempt.

@@ -250,7 +250,7 @@ func (s *resync) transfer(c Copy, from vol.Seq, d difference, theirs vol.Chunks)
 		v.node.cfg.Event(levelInfo, "resync-started", text)
 	}
 	left := s.reclone(c, clones) // first: a hole or a missed write may replace a source
-	left = left.Union(s.clear(holes, s.mirrored))
+	left = left.Union(s.clear(holes, s.mirrored, true))
 	again, err := s.sendMissed(origin{source: c}, d.listed)
 	if err != nil {
 		return err
@@ -343,7 +343,7 @@ func (s *resync) level(c Copy, pos wire.Position, m lsfs.Meta) error {
 	d := difference{chunks: existing(ours.Union(theirs), c.Blocks())}
 	s.v.log.Info("replica has all operations of the owner", "peer", s.peer, "from", from.Seq,
 		"ours", m.Durable.Seq, "theirs", pos.Durable.Seq, "chunks", d.chunks.Count())
-	left := s.clear(s.takeHoles(&d, c), m.Durable.Seq)
+	left := s.clear(s.takeHoles(&d, c), m.Durable.Seq, false)
 	if err := s.copyChunks(c, d.chunks.Union(left), false); err != nil {
 		return err
 	}

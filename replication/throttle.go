@@ -44,6 +44,8 @@ type throttle struct {
 const (
 	judgeEvery = Instant(200 * time.Millisecond)
 	waitAtMost = 100 * time.Millisecond
+	// A step is a commit of its own, so shorter ones would spend most of their time on flushes.
+	longestStep, shortestStep = 16 * time.Millisecond, 4 * time.Millisecond
 )
 
 // working returns true if initiators are at work.
@@ -58,6 +60,21 @@ func (t *throttle) placesBesideHosts() int32 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return int32(min(max(time.Duration(t.write.usual)/chunkWait, parallelChunks), sentChunks))
+}
+
+// step returns how many chunks one call may reclone or clear. The replica needs about longestStep for most of them, and
+// the live stream waits meanwhile. So beside writes, a step is halved until it takes no longer than they usually do.
+func (t *throttle) step(at Instant, most uint32) uint32 {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.write.working(at) || t.bearable.Load() > int64(BearableLatency) {
+		return most
+	}
+	usual := time.Duration(cmp.Or(t.write.usual, foreUnknown))
+	for took := longestStep; took > max(usual, shortestStep); took /= 2 {
+		most /= 2
+	}
+	return most
 }
 
 // felt returns true if initiators are at work, and take much longer than without a resync. It never does if the

@@ -375,6 +375,29 @@ func TestPlacesBesideQueues(t *testing.T) {
 	}
 }
 
+// TestStep (Y6): beside writes, a step of a resync takes about as long as these usually do.
+func TestStep(t *testing.T) {
+	for _, c := range []struct {
+		name            string
+		usual, bearable time.Duration
+		at              Instant
+		want            uint32
+	}{
+		{"quick writes", 100 * time.Microsecond, BearableLatency, second, 16},
+		{"writes of 10 ms", 10 * time.Millisecond, BearableLatency, second, 32},
+		{"slow writes", time.Second, BearableLatency, second, 64},
+		{"the writes have ended", time.Millisecond, BearableLatency, second + foreQuiet, 64},
+		{"the second copy comes first", time.Millisecond, 2 * BearableLatency, second, 64},
+	} {
+		var th throttle
+		th.bearable.Store(int64(c.bearable))
+		th.write.observe(second, c.usual, oneCopy)
+		if got := th.step(c.at, 64); got != c.want {
+			t.Errorf("%s: %d chunks, want %d", c.name, got, c.want)
+		}
+	}
+}
+
 // The latency that an export causes does not become the usual one: the export would never give way again.
 func TestThrottleExport(t *testing.T) {
 	at := second
