@@ -623,8 +623,12 @@ func (d *driver) op(m *site, id vol.ID) (*Op, *siteVolume) {
 		}
 		n := d.long([]int{1 + rng.IntN(20), 512, 1 + rng.IntN(700), 1100}[rng.IntN(4)])
 		start, n := d.place(v, rng.IntN(3) == 0, n)
-		src := m.vols[from]
-		srcStart, n := d.place(src, rng.IntN(3) == 0, n)
+		src, annex := m.vols[from], rng.IntN(3) == 0
+		if k == 17 && annex && len(m.snaps) > 0 { // as after a missed rollback
+			from = slices.Max(slices.Collect(maps.Keys(m.snaps)))
+			src, annex = m.snaps[from], false
+		}
+		srcStart, n := d.place(src, annex, n)
 		op.Kind, op.Start, op.Count, op.Source, op.SourceStart = OpClone, start, uint32(n), from, srcStart
 		if k == 17 {
 			op.Kind = OpReclone

@@ -123,6 +123,9 @@ func (x *clan) op(id vol.ID) *Op {
 		op.Kind, op.Source, op.SourceStart = OpClone, x.pick(x.vols), vol.BlockNo(from*format.WordsPerPage)
 		if m[leaf] = x.vols[op.Source][from]; k == 26 {
 			op.Count = clanWords
+		} else if k == 25 && len(x.snaps) > 0 {
+			op.Source = x.pick(x.snaps)
+			m[leaf] = x.snaps[op.Source][from]
 		}
 	case k == 27 && len(x.snaps) > 0:
 		op.Kind, op.Start, op.Count, op.Snapshot = OpRollback, 0, 0, x.pick(x.snaps)

@@ -12,7 +12,7 @@ import (
 // later writes to a range or to its source are not noted.
 type cloneList []cloneRun
 
-// cloneRun says that the blocks [start, end) were cloned from the volume source, from its block from on.
+// cloneRun says that the blocks [start, end) were cloned from source, a volume or a snapshot, from its block from on.
 type cloneRun struct {
 	start, end vol.BlockNo
 	source     vol.ID

@@ -114,7 +114,8 @@ func (f *filling) reclone(c Copy, meta []byte) (digests, cloned []byte, err erro
 	}
 	all := cloneRun{vol.BlockNo(b.First) * wire.ChunkBlocks, vol.BlockNo(b.First+b.Count) * wire.ChunkBlocks, b.Source,
 		b.SourceStart}
-	if f.pool.Copy(b.Source) == nil || !c.AdmitClone(all.start, all.source, all.from, uint32(all.end-all.start)) {
+	lacks := f.pool.Copy(b.Source) == nil && f.pool.Snapshot(b.Source) == nil
+	if lacks || !c.AdmitClone(all.start, all.source, all.from, uint32(all.end-all.start)) {
 		return nil, nil, nil
 	}
 	chunks, err := f.replace(vol.Chunks{all.chunks()}, true, func(chunks vol.Chunks) (works []*work) {

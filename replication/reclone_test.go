@@ -220,7 +220,8 @@ func TestRecloneOnce(t *testing.T) {
 	}
 }
 
-// TestCloneRolledBack (Y17): a replica does not repeat a clone that a rollback has undone.
+// TestCloneRolledBack (Y17): a replica does not repeat a clone that a rollback has undone. The snapshot takes the
+// place of its source.
 func TestCloneRolledBack(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
@@ -238,7 +239,8 @@ func TestCloneRolledBack(t *testing.T) {
 	clones := v.missed.away[2].clones
 	v.mu.Unlock()
 	begin()
-	if text := m.resync(done); len(clones) > 0 || !strings.Contains(text, " 0 bytes sent") {
+	undone := cloneList{{end: imageChunks * wire.ChunkBlocks, source: 10}}
+	if text := m.resync(done); !slices.Equal(clones, undone) || !strings.Contains(text, " 0 bytes sent") {
 		t.Errorf("the owner has noted %v; %s", clones, text)
 	}
 }

@@ -119,6 +119,66 @@ func TestMissedRollback(t *testing.T) {
 	}
 }
 
+// TestRollbackIsRecloned (Y16): a replica clones long runs that a missed rollback has undone from its own snapshot. It
+// compares short ones, and all of them if it lacks the snapshot.
+func TestRollbackIsRecloned(t *testing.T) {
+	const chunks, long, short = 64, 20, 2 // the long run begins at chunk 0, the short one at 30
+	for name, c := range map[string]struct {
+		missed   bool // the snapshot is taken in the absence
+		then     *Request
+		compared int
+	}{
+		"the replica has the snapshot": {compared: short},
+		"it has missed the snapshot":   {missed: true, compared: long + short},
+		"a write follows": {compared: 1 + short,
+			then: &Request{Op: OpWrite, Off: chunkBytes, Len: blockSize, Data: pattern(1000, blockSize)}},
+		"a clone of the run follows": {compared: short,
+			then: &Request{Op: OpClone, Off: 40 * chunkBytes, Len: long * chunkBytes, Source: 1}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			b := newBench(t)
+			next := b.watch("resync-done")
+			nodes, start, leave := b.listing(chunks * chunkBytes)
+			a := nodes[1]
+			write := func(seed uint64) {
+				for chunk := range (vol.Chunks{{End: long}, {First: 30, End: 30 + short}}).All() {
+					a.write(t, uint64(chunk)*chunkBytes, pattern(seed+uint64(chunk), blockSize))
+				}
+			}
+			snapshot := func() {
+				if err := a.Volume(1).TakeSnapshot(t.Context(), 10); err != nil {
+					t.Fatal(err)
+				}
+				write(200)
+			}
+			write(100)
+			if !c.missed {
+				snapshot()
+			}
+			b.inSync(1, 2) // a busy machine may have struck the replica
+			leave(2)
+			a.write(t, 30*chunkBytes, pattern(300, blockSize)) // it ends when the owner knows that it is alone
+			if c.missed {
+				snapshot()
+			}
+			if err := a.Volume(1).RollBack(t.Context(), 10); err != nil {
+				t.Fatal(err)
+			}
+			if c.then != nil {
+				if err := a.do(c.then); err != nil {
+					t.Fatal(err)
+				}
+			}
+			text := next(func() { start(2, false) })
+			if want := fmt.Sprintf(" %d chunks compared", c.compared); !strings.Contains(text, want) {
+				t.Errorf("%s; want%s", text, want)
+			}
+			b.equal()
+		})
+	}
+}
+
 // TestRollbackOfAnotherHistory (Y16): the replica that has missed a rollback is promoted by force, so the numbers up to
 // that rollback are given out again. The former owner must not take them for the operations that it knew.
 func TestRollbackOfAnotherHistory(t *testing.T) {

@@ -84,7 +84,7 @@ type ordering interface {
 	vouched(term uint64) error
 	regrow(ctx context.Context, c Copy) error
 	// foreseeRollback and keepRollback note what a rollback changes, for the replicas that are away (Y16).
-	foreseeRollback(ctx context.Context, c Copy, snapshot vol.ID) *rollback
+	foreseeRollback(ctx context.Context, c Copy, x SnapshotCopy) *rollback
 	keepRollback(r rollback, term uint64)
 }
 
@@ -253,11 +253,11 @@ func (s *snapshots) RollBackIf(ctx context.Context, id vol.ID, may func() error)
 			return notOwner(err)
 		}
 		defer s.of.unlockRange(h)
-		c := s.of.localCopy()
-		if x := s.pool.Snapshot(id); c == nil || x == nil || x.Volume() != s.id {
+		c, x := s.of.localCopy(), s.pool.Snapshot(id)
+		if c == nil || x == nil || x.Volume() != s.id {
 			return ErrNoSnapshot
 		}
-		missed := s.of.foreseeRollback(ctx, c, id) // it takes time, so the checks follow it
+		missed := s.of.foreseeRollback(ctx, c, x) // it takes time, so the checks follow it
 		if err := may(); err != nil {
 			return err
 		}

@@ -232,6 +232,9 @@ func (d *disk) apply(op *lsfs.Op) error {
 		}
 	case lsfs.OpClone, lsfs.OpReclone:
 		src := d.volumes[op.Source]
+		if x := d.snaps[op.Source]; x != nil && !x.forged {
+			src = x.diskVolume
+		}
 		if src == nil {
 			return lsfs.ErrNoVolume
 		}
