@@ -88,14 +88,29 @@ func (b *bench) manyAbsenceTable(ctx context.Context) (string, error) {
 	return b.absences(ctx, writers{mib: b.sizeMiB / busy, depth: 1, luns: luns[:busy]})
 }
 
-// start lets them write through a node.
-func (w writers) start(ctx context.Context, b *bench, node string) (*lab.Load, error) {
+// during measures their writes through a node while f runs.
+func (w writers) during(ctx context.Context, b *bench, node string, f func() error) (lab.OpStat, error) {
 	args := append([]string{"--rw", "randwrite", "--iodepth", fmt.Sprint(w.depth), "--ramp", "0", "--runtime", "3600",
 		"--size", fmt.Sprint(w.mib << 20), "--sessions", fmt.Sprint(max(w.sessions, 1))}, w.flags...)
 	for _, lun := range w.luns {
 		args = append(args, b.cluster.URL(node, lun))
 	}
-	return lab.Start(ctx, b.iscsiload, args...)
+	l, err := lab.Start(ctx, b.iscsiload, args...)
+	if err != nil {
+		return lab.OpStat{}, err
+	}
+	defer l.Kill()
+	if err := errors.Join(f(), l.Stop()); err != nil {
+		return lab.OpStat{}, err
+	}
+	res, err := l.Wait()
+	if err != nil {
+		return lab.OpStat{}, err
+	}
+	if res.Write == nil {
+		return lab.OpStat{}, errors.New("no write was completed")
+	}
+	return *res.Write, nil
 }
 
 // absences kills the node that does not own the volume, starts it again after each of the given times, and measures how
@@ -118,10 +133,10 @@ func (b *bench) absences(ctx context.Context, load writers) (string, error) {
 			}
 			meanwhile := ""
 			if h == hostsGoOn {
-				meanwhile = fmt.Sprintf("%.0f", a.meanwhile)
+				meanwhile = fmt.Sprintf("%.0f", a.meanwhile.IOPS)
 			}
 			row := fmt.Sprintf("| %.0f s | %s | %d | %.1f s | %.1f s | %.0f | %s | %s |\n", d.Seconds(), h,
-				a.missed>>20, a.portals.Seconds(), a.took.Seconds(), a.before, meanwhile, a.said())
+				a.missed>>20, a.portals.Seconds(), a.took.Seconds(), a.before.IOPS, meanwhile, a.said())
 			b.say("%s", strings.TrimSpace(row))
 			t.WriteString(row)
 		}
@@ -133,7 +148,7 @@ func (b *bench) absences(ctx context.Context, load writers) (string, error) {
 type returned struct {
 	missed            int64 // by the copy that missed most
 	portals, took     time.Duration
-	before, meanwhile float64 // writes a second
+	before, meanwhile lab.OpStat // writes of hosts
 	left              []estimate
 }
 
@@ -161,25 +176,7 @@ func (b *bench) absence(ctx context.Context, away time.Duration, h hosts, load w
 		return a, err
 	}
 	owner, other := b.volume.Owner, b.volume.Other()
-	// during runs f beside writes and returns their rate.
-	during := func(f func() error) (float64, error) {
-		l, err := load.start(ctx, b, owner)
-		if err != nil {
-			return 0, err
-		}
-		defer l.Kill()
-		if err := f(); err != nil {
-			return 0, err
-		}
-		if err := l.Stop(); err != nil {
-			return 0, err
-		}
-		res, err := l.Wait()
-		if err != nil {
-			return 0, err
-		}
-		return res.IOPS, nil
-	}
+	during := func(f func() error) (lab.OpStat, error) { return load.during(ctx, b, owner, f) }
 	var taken []string
 	snapshot := func() error {
 		if !load.snapshots {
