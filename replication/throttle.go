@@ -62,8 +62,8 @@ func (t *throttle) placesBesideHosts() int32 {
 	return int32(min(max(time.Duration(t.write.usual)/chunkWait, parallelChunks), sentChunks))
 }
 
-// step returns how many chunks one call may reclone or clear. The replica needs about longestStep for most of them, and
-// the live stream waits meanwhile. So beside writes, a step is halved until it takes no longer than they usually do.
+// step returns how many chunks one call may reclone or clear, up to most. A call of that length holds up the live
+// stream for about longestStep. So beside writes it is halved until it takes no longer than they usually do.
 func (t *throttle) step(at Instant, most uint32) uint32 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
