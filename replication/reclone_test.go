@@ -263,7 +263,7 @@ func TestStepsBesideWrites(t *testing.T) {
 			lengths := make(chan uint32, imageChunks)
 			b.wrapPool(2, func(p Pool) Pool {
 				return meddled{Pool: p, append: func(op *lsfs.Op) {
-					if op.Kind == c.kind && op.Volume == 1 && op.Start < 3*image/blockSize {
+					if op.Kind == c.kind && op.Volume == 1 {
 						lengths <- op.Count / wire.ChunkBlocks
 						if q := &m.owner.resyncs; q.scheduled.underWay()+q.unscheduled.underWay() == 0 {
 							t.Error("the call has not passed the gate")

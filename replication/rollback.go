@@ -68,10 +68,11 @@ func undoneClones(x SnapshotCopy, undone vol.Chunks) cloneList {
 func (v *Volume) keepRollback(r rollback, term uint64) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.term != term {
+	if v.term != term || len(v.missed.away) == 0 {
 		return
 	}
+	v.missed.rollback = r
 	for _, a := range v.missed.away {
-		v.missed.rollback, a.clones = r, slices.Clone(r.clones)
+		a.clones = slices.Clone(r.clones)
 	}
 }

@@ -67,7 +67,7 @@ func (t *throttle) placesBesideHosts() int32 {
 func (t *throttle) step(at Instant, most uint32) uint32 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.write.working(at) || t.bearable.Load() > int64(BearableLatency) {
+	if !t.write.working(at) || t.copyFirst() {
 		return most
 	}
 	usual := time.Duration(cmp.Or(t.write.usual, foreUnknown))
@@ -77,10 +77,13 @@ func (t *throttle) step(at Instant, most uint32) uint32 {
 	return most
 }
 
-// felt returns true if initiators are at work, and take much longer than without a resync. It never does if the
-// administrator has raised the bearable latency: then the second copy comes first.
+// copyFirst returns true if the administrator has raised the bearable latency: the second copy comes before hosts.
+func (t *throttle) copyFirst() bool { return t.bearable.Load() > int64(BearableLatency) }
+
+// felt returns true if initiators are at work, and take much longer than without a resync. It never does if the second
+// copy comes first.
 func (t *throttle) felt(at Instant) bool {
-	if t.bearable.Load() > int64(BearableLatency) {
+	if t.copyFirst() {
 		return false
 	}
 	t.mu.Lock()
