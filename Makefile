@@ -138,13 +138,13 @@ unit:
 # The detector notes each access to memory. Its notes stay in large pages, and are cleared in place up to 4 MiB of memory:
 # else each large buffer maps them anew, and the page faults cost a quarter of the tests' processor time.
 DETECTOR := clear_shadow_mmap_threshold=4194304 no_huge_pages_for_shadow=0 suppressions="$(CURDIR)/tests/races.txt"
-# It leaves out the library for compression, whose loops it slows most.
-UNWATCHED := -gcflags='github.com/klauspost/compress/...=-race=false -dwarf=false'
 
 ## race: the same under the race detector, where goroutines share memory
+# No package may be built without it: Go would hide that package's small allocations from the detector, which then holds
+# accesses to an old object against the next one in the same memory.
 race:
 	tests/install.sh race
-	CGO_ENABLED=1 GORACE='$(DETECTOR) $(GORACE)' $(AGAIN) $(GO) test -race $(UNWATCHED) -timeout 40m $(RACE_FLAGS) $(RACE_PACKAGES)
+	CGO_ENABLED=1 GORACE='$(DETECTOR) $(GORACE)' $(AGAIN) $(GO) test -race -timeout 40m $(RACE_FLAGS) $(RACE_PACKAGES)
 
 # Of the simulator and the models: how many seeds, and the first one (0: from the clock). Virtual time of a simulated one.
 SEEDS  ?= 1000
