@@ -59,8 +59,9 @@ type merger struct {
 	urgent  bool // the running pass is due to the pool's growth
 	ended   bool
 	cancel  context.CancelFunc
-	begun   time.Time // begin of the last pass, or of the store
-	found   int64     // value of stored at that time; -1: a part of the pool is still to be looked at
+	begun   time.Time     // begin of the last pass, or of the store
+	found   int64         // value of stored at that time; -1: a part of the pool is still to be looked at
+	retry   time.Duration // from begun until a pass that met an unreadable page is repeated; 0: it met none
 	growth  growth
 	done    float64
 	current MergeResult
@@ -152,12 +153,28 @@ func (m *merger) status() MergeStatus {
 }
 
 // due says whether a pass should begin: when one was asked for, or if blocks were stored since the last one began. Then
-// it waits for its interval, unless the pool fills: that is urgent. Without a catalogue none begins. The caller has
-// m.mu.
+// it waits for its interval, unless the pool fills: that is urgent. A retry is due too. Without a catalogue none
+// begins. The caller has m.mu.
 func (m *merger) due(u usage) (due, urgent bool) {
 	fills := m.growth.due(u, m.bytes.Load())
 	news := m.open != nil && m.interval > 0 && m.found != m.stored()
-	return m.asked || news && (fills || time.Since(m.begun) >= m.interval), news && fills
+	since := time.Since(m.begun)
+	return m.asked || news && (fills || since >= m.interval) || m.retry > 0 && since >= m.retry, news && fills
+}
+
+// retryMost is the longest wait for a retry, in intervals.
+const retryMost = 24
+
+// planNext sets what is left to do after a pass. A page stays unreadable until a scrub has replaced it, and each pass
+// may walk all maps. So the wait for a retry doubles. The caller has m.mu.
+func (m *merger) planNext(err error) {
+	if unreadable(err) {
+		m.retry = min(max(2*m.retry, m.interval), retryMost*m.interval)
+		return
+	}
+	if m.retry = 0; err != nil {
+		m.found = -1
+	}
 }
 
 // hurry begins an urgent pass that is due. It returns true until that pass has ended.
@@ -198,9 +215,7 @@ func (m *merger) loop(stop <-chan struct{}) {
 			m.cancel()
 			m.running, m.cancel = false, nil
 			m.current.Finished, m.current.Err = time.Now(), err
-			if err != nil {
-				m.found = -1
-			}
+			m.planNext(err)
 			m.last, m.current = m.current, MergeResult{}
 			r := m.last
 			m.cond.Broadcast()

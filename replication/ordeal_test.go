@@ -342,13 +342,7 @@ func (o *ordeal) awaitRest() {
 	}
 	rests := func() bool {
 		o.traffic.Store(0)
-		passed, allowed := pause(o.ctx, time.Minute), most
-		for _, p := range o.running() {
-			if damaged(p.store.Merge().Last.Err) {
-				allowed += 8 << 20 // the search for duplicates is repeated at its interval, which is 3 s here
-			}
-		}
-		return passed && o.traffic.Load() < allowed || !o.healthy() // then resyncs are repeated
+		return pause(o.ctx, time.Minute) && o.traffic.Load() < most || !o.healthy() // then resyncs are repeated
 	}
 	if !o.within(10*time.Minute, rests) {
 		o.failf("without hosts the nodes still read and write %d bytes in a minute", o.traffic.Load())
