@@ -152,7 +152,7 @@ func TestNoSnapshotAtLast(t *testing.T) {
 		if b.burst(1, snapshot)+b.burst(1, rollback) != 2 {
 			t.Fatalf("refused with %d free segments", b.segs.Free())
 		}
-		takeFree(b.Store, cleanSegments)
+		b.leave(cleanSegments)
 		if n := b.burst(1, snapshot) + b.burst(1, rollback); n != 0 {
 			t.Errorf("%d admitted with %d free segments", n, b.segs.Free())
 		}

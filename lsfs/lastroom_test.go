@@ -88,6 +88,16 @@ func (b *brimming) try(op *Op) bool {
 	return err == nil
 }
 
+// leave takes free segments out of use until so many are left. It writes the dirty pages first, because the store has
+// kept some of these segments for them.
+func (b *brimming) leave(free int32) {
+	b.t.Helper()
+	if err := b.checkpoint(); err != nil {
+		b.t.Fatal(err)
+	}
+	takeFree(b.Store, free)
+}
+
 // restart starts the store again, after a power cut or after an orderly end.
 func (b *brimming) restart(cut bool) {
 	b.t.Helper()
@@ -270,7 +280,7 @@ func TestNoMoveAtLast(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newBrimming(t, true)
-		takeFree(b.Store, haltedSegments+1)
+		b.leave(haltedSegments + 1)
 		for b.try(b.note()) {
 		}
 		if err := b.roomToMove(make([]move, 1)); !errors.Is(err, errNoRoom) {
