@@ -163,8 +163,8 @@ func (a *activation) readyOwn(ctx context.Context) (m lsfs.Meta, err error) {
 	return m, err
 }
 
-// equalizeAll makes the other copies in sync equal to this node's, or yields to a newer one (M3). It
-// tries again until all are equal. equal is false if ctx ends or the reign is over.
+// equalizeAll makes the other copies in sync equal to this node's, or yields to a newer one (M3). It tries again
+// until all are equal, and resigns if damage here prevents that. equal is false if ctx ends or the reign is over.
 func (a *activation) equalizeAll(ctx context.Context, m lsfs.Meta) (equal bool, err error) {
 	for {
 		others, ok := a.of.inSyncOthers(a.epoch)
@@ -176,7 +176,11 @@ func (a *activation) equalizeAll(ctx context.Context, m lsfs.Meta) (equal bool, 
 			a.yield(ahead, a.epoch)
 		} else if len(stands) == len(others) {
 			did := a.inTurn(a.epoch, others, "replica is not equal yet", func(peer NodeID) error {
-				return a.equalize(ctx, peer, stands[peer], a.epoch, m)
+				err := a.equalize(ctx, peer, stands[peer], a.epoch, m)
+				if unread(err) {
+					a.resign(err)
+				}
+				return err
 			})
 			if did == len(others) {
 				return true, nil
@@ -280,6 +284,16 @@ func (a *activation) yield(to NodeID, epoch vol.Epoch) {
 			a.log.Info("another copy is newer and owns the volume", "peer", to, "epoch", epoch)
 		}
 	})
+}
+
+// resign leaves the volume to the other members, as if this node had died (M3). Without that nobody would serve it.
+// Striking the others would end the wait too, but leave hosts with the damaged copy.
+func (a *activation) resign(cause error) {
+	now, proposed := a.now(), false
+	a.of.event(func(g *reign.Machine) { proposed = g.Record().Epoch == a.epoch && g.Resign(now) })
+	if proposed {
+		a.tell(levelError, "activation-failed", "this node's copy is damaged, so another node takes over: %v", cause)
+	}
 }
 
 // equalize makes the content of a replica that has promised equal to ours (M3).

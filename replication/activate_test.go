@@ -9,7 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs"
+	"github.com/twinsan/twinsan/vol"
 )
 
 // stubbornCopy refuses to note anything down while refuses is set.
@@ -100,4 +102,61 @@ func TestAbleAfterPassing(t *testing.T) {
 	}
 	b.court.reach(2, true)
 	eventually(t, "node 1 serves", a.Volume(1).Serving)
+}
+
+// unmappedCopy cannot read its metadata until mended returns true.
+type unmappedCopy struct {
+	Copy
+	mended func() bool
+}
+
+func (c unmappedCopy) Fingerprints(ctx context.Context, start vol.BlockNo, dst []dedup.Fingerprint) error {
+	if !c.mended() {
+		return &lsfs.CorruptError{What: "page"}
+	}
+	return c.Copy.Fingerprints(ctx, start, dst)
+}
+
+// TestUnreadableTail (M3): both nodes stop, and the owner's log ends with a write that the replica lacks. The owner
+// cannot read a block of it, or its metadata. The replica takes over with all that was acknowledged.
+func TestUnreadableTail(t *testing.T) {
+	t.Parallel()
+	for _, damage := range []string{"block", "metadata"} {
+		t.Run(damage, func(t *testing.T) {
+			t.Parallel()
+			const size = 4 << 20
+			b := newBench(t)
+			disks, _, open := b.onDisks(2)
+			start := func(id NodeID) *testNode {
+				n := b.startWith(id, lsfs.Config{Devices: []string{"disk"}, ScrubInterval: -1, OpenDevice: open(id)})
+				n.CarryLost()
+				return n
+			}
+			a, _ := b.pairBy(start, size)
+			want := pattern(1, size)
+			a.write(t, 0, want)
+			b.stopAll()
+			tail(t, disks[1], open(1), b.key, []vol.BlockNo{100})
+			resigned := func() bool { return b.record().Owner == 2 }
+			if damage == "block" {
+				disks[1].FlipBit(placeOn(t, disks[1], pattern(1000, 64*blockSize)[:64]), 8*2000)
+			} else {
+				b.wrapPool(1, func(p Pool) Pool {
+					return wrappedPool{p, func(c Copy) Copy { return unmappedCopy{c, resigned} }}
+				})
+			}
+			nodes := []*testNode{start(2), start(1)}
+			eventually(t, "node 2 owns the volume", resigned)
+			b.inSync(1, 2)
+			b.equal()
+			for _, n := range nodes {
+				if !bytes.Equal(n.all(t, size), want) {
+					t.Errorf("the content differs through node %d", n.self)
+				}
+			}
+			if events := b.eventsOf(1); strings.Count(events, "activation-failed") != 1 {
+				t.Errorf("events: %s", events)
+			}
+		})
+	}
 }

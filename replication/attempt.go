@@ -24,6 +24,7 @@ type resync struct {
 
 	sending   chan struct{} // one slot for each chunk being sent
 	lost      lostBlocks
+	levels    bool        // the replica is in sync (M3)
 	term      uint64      // of the volume
 	mirrored  vol.Seq     // newest operation before the live stream to the replica
 	queued    Instant     // when it began to wait for its turn

@@ -166,7 +166,7 @@ func (j *chunkJob) read() error {
 	blocks := r.blocks[:len(index)]
 	var err error
 	if j.kept == nil {
-		err = j.s.readIntact(j.source, j.start, index, blocks, r.buf)
+		err = j.s.readIntact(j.origin, j.start, index, blocks, r.buf)
 	} else {
 		err = j.readChanged(index, blocks)
 	}
@@ -196,7 +196,7 @@ func (j *chunkJob) readChanged(index []uint32, dst []dedup.Block) error {
 		return ok && b.Fingerprint == j.sc.Fingerprints[i]
 	})
 	read := make([]dedup.Block, len(changed))
-	if err := j.s.readIntact(j.source, j.start, changed, read, make([]byte, len(changed)*blockSize)); err != nil {
+	if err := j.s.readIntact(j.origin, j.start, changed, read, make([]byte, len(changed)*blockSize)); err != nil {
 		return err
 	}
 	for k, i := range changed {

@@ -22,8 +22,11 @@ func (n *Node) CarryLost() { n.carryLost.Store(true) }
 
 // readIntact reads the stored form of blocks of a chunk. A block that no node has becomes a lost block (Y8), or a
 // *badBlock error where lost blocks are not allowed.
-func (s *resync) readIntact(c chunkSource, start vol.BlockNo, index []uint32, dst []dedup.Block, buf []byte) error {
-	return s.v.owner.mender.readIntact(s.ctx, c, start, index, dst, buf, func(bad *lsfs.CorruptError) bool {
+func (s *resync) readIntact(o origin, start vol.BlockNo, index []uint32, dst []dedup.Block, buf []byte) error {
+	return s.v.owner.mender.readIntact(s.ctx, o.source, start, index, dst, buf, func(bad *lsfs.CorruptError) bool {
+		if s.levels && o.snapshot == 0 {
+			return false // M3: the replica has all that was acknowledged, and a lost block would replace that
+		}
 		return s.v.node.carryLost.Load() && s.v.owner.givenUp.add(bad)
 	})
 }

@@ -123,7 +123,7 @@ func (s *resync) sendOrName(from origin, blocks []vol.BlockNo) (again []uint32, 
 	return again, nil
 }
 
-// unread says whether a parcel has failed because the owner cannot read one of its blocks.
+// unread says whether a transfer has failed because the owner cannot read a block, or its metadata.
 func unread(err error) bool { return errors.As(err, new(*badBlock)) || damaged(err) }
 
 // sendParcel asks which blocks the replica lacks, reads them, and sends them.
@@ -180,7 +180,7 @@ func (p *parcel) send() error {
 			within = append(within, uint32(p.blocks[i]-start))
 		}
 		end := k + len(within)
-		if err := s.readIntact(p.source, start, within, blocks[k:end], r.buf[k*blockSize:]); err != nil {
+		if err := s.readIntact(p.origin, start, within, blocks[k:end], r.buf[k*blockSize:]); err != nil {
 			return err
 		}
 		k = end

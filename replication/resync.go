@@ -325,6 +325,7 @@ func (s *resync) join() error {
 
 // level makes an in-sync replica equal during M3, while no host is served.
 func (s *resync) level(c Copy, pos wire.Position, m lsfs.Meta) error {
+	s.levels = true
 	s.waits(0, true)
 	from := common(m.EpochLog, m.Durable, pos.EpochLog, pos.Durable)
 	from = since(since(from, false, pos.SyncFrom), false, m.SyncFrom)

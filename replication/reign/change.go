@@ -59,6 +59,16 @@ func (g *Machine) Yield(now Instant, to NodeID) bool {
 	return true
 }
 
+// Resign proposes the in-sync set without this node, and another member as owner, because this node cannot read what
+// the others lack (M3). All of them have promised, so their copies count (B4).
+func (g *Machine) Resign(now Instant) bool {
+	if g.role != Activating || g.proposal.open || len(g.withoutOwner()) == 0 {
+		return false
+	}
+	g.resign(now, "the new owner's copy is damaged")
+	return true
+}
+
 // passEvery is the least time between two calls of Pass that propose. If no member can activate, the volume goes round
 // no faster.
 const passEvery = time.Minute

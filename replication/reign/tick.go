@@ -62,7 +62,7 @@ func (g *Machine) tickOwner(now Instant) {
 	switch {
 	case len(keep) == len(g.rec.InSync):
 	case g.role == Activating && !g.fit:
-		g.resign(now)
+		g.resign(now, "the new owner's copy does not count")
 	default:
 		g.propose(now, Change{Owner: g.self, InSync: keep, Reason: "a replica is dropped: " + reason})
 	}
@@ -70,9 +70,9 @@ func (g *Machine) tickOwner(now Instant) {
 
 // resign gives the volume to another member of the in-sync set, and leaves the set. A node whose own copy does not
 // count must strike no other: that may be the last good one (M1). There is another member.
-func (g *Machine) resign(now Instant) {
+func (g *Machine) resign(now Instant, reason string) {
 	others := g.withoutOwner()
-	g.propose(now, Change{Owner: others[0], InSync: others, Reason: "the new owner's copy does not count"})
+	g.propose(now, Change{Owner: others[0], InSync: others, Reason: reason})
 }
 
 // tickStandby takes over from an owner whose process has ended or is silent (M2).
