@@ -63,7 +63,26 @@ func (n *network) reject(sender, receiver *end, quiet bool) {
 		over(sender)
 	} else {
 		sender.finish(syscall.ECONNRESET)
+		receiver.orphan = sender
 	}
+}
+
+// answerOrphan resets an end that has sent to a socket which a firewall has closed. The kernel over there answers so
+// (RFC 9293, 3.5.2), and its answer arrives once the way is free. Called with the network's mutex.
+func (n *network) answerOrphan(e *end) {
+	if e.orphan == nil {
+		return
+	}
+	if here, there := e.p.id, e.orphan.p.id; n.refuses(there, here) || n.refuses(here, there) ||
+		!n.data.both(here, there) {
+		return
+	}
+	e.orphan = nil
+	time.AfterFunc(2*n.delay, func() {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		e.finish(syscall.ECONNRESET)
+	})
 }
 
 func (n *network) lower(x *wall) {

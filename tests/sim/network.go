@@ -109,6 +109,7 @@ type end struct {
 	rd, wd  time.Time
 	offers  bool // writes do not wait, until Release
 	left    bool // offered bytes are beyond the window
+	orphan  *end // the other end, if a firewall has reset only that one
 }
 
 func wakeup(c chan struct{}) {
@@ -214,6 +215,7 @@ func (e *end) Write(b []byte) (int, error) {
 		if p.bytes() < window || e.offers {
 			if len(b) > 0 {
 				e.push(b, nil)
+				e.n.answerOrphan(e)
 			}
 			e.n.mu.Unlock()
 			return len(b), nil
