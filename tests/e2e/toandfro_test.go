@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"os"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -32,9 +33,15 @@ func TestToAndFro(t *testing.T) {
 		here, there = there, here
 		trades.Add(1)
 	})
+	seen, traded := int64(0), time.Now()
 	for round := 0; (round < *rounds || trades.Load() < 2) && !t.Failed(); round++ {
 		time.Sleep(time.Duration(first.rand.IntN(2000)) * time.Millisecond)
-		sites[first.rand.IntN(2)].disturb()
+		if n := trades.Load(); n > seen {
+			seen, traded = n, time.Now()
+		}
+		if time.Since(traded) < time.Minute { // an abandoned rollback ends only after 30 s under one leader
+			sites[first.rand.IntN(2)].disturb()
+		}
 	}
 	work.rest()
 	for _, r := range sites {
@@ -83,7 +90,7 @@ func (a *admin) handTo(b *admin) {
 		})
 	} else {
 		a.r.say("%s: failover", b.name)
-		b.insist("replicate", "failover", "demo", "--yes")
+		b.failOver()
 		b.insist("replicate", "reverse", "demo", "--yes")
 		b.insist(open...)
 	}
@@ -95,4 +102,18 @@ func (a *admin) handTo(b *admin) {
 	}
 	b.past = newMoments(int64(len(image)))
 	b.past.step(0, image, func() {})
+}
+
+// failOver repeats the failover until it is done. A try that failed may have lost only its answer.
+func (a *admin) failOver() {
+	tried := false
+	a.persist(func() error {
+		err := a.do("replicate", "failover", "demo", "--yes")
+		if err == nil || tried && strings.Contains(err.Error(), "here already") {
+			return nil
+		}
+		tried = true
+		a.r.say("%v", err)
+		return err
+	})
 }
