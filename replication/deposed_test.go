@@ -107,6 +107,15 @@ func (b *bench) onDisks(n int) (disks []*devicetest.Disk, start func(NodeID) *te
 	}, open
 }
 
+// carryingLost returns how to start a node of onDisks that carries lost blocks (Y8), and has no scheduled scrub.
+func (b *bench) carryingLost(open func(NodeID) func(string) (device.Device, error)) func(NodeID) *testNode {
+	return func(id NodeID) *testNode {
+		n := b.startWith(id, lsfs.Config{Devices: []string{"disk"}, ScrubInterval: -1, OpenDevice: open(id)})
+		n.CarryLost()
+		return n
+	}
+}
+
 // stopAll stops all nodes at one moment: none finds out that another one is gone.
 func (b *bench) stopAll() {
 	for _, id := range b.members {

@@ -158,11 +158,7 @@ func TestLostBlocksCarried(t *testing.T) {
 	const size = 4 << 20
 	b := newBench(t)
 	disks, _, open := b.onDisks(2)
-	start := func(id NodeID) *testNode {
-		n := b.startWith(id, lsfs.Config{Devices: []string{"disk"}, ScrubInterval: -1, OpenDevice: open(id)})
-		n.CarryLost()
-		return n
-	}
+	start := b.carryingLost(open)
 	a, c := b.pairBy(start, size)
 	want := pattern(1, size)
 	a.write(t, 0, want)

@@ -56,11 +56,7 @@ func TestRepeatsOfLostBlock(t *testing.T) {
 	b := newBench(t)
 	next := b.watch("resync-done")
 	disks, _, open := b.onDisks(2)
-	start := func(id NodeID) *testNode {
-		n := b.startWith(id, lsfs.Config{Devices: []string{"disk"}, ScrubInterval: -1, OpenDevice: open(id)})
-		n.CarryLost()
-		return n
-	}
+	start := b.carryingLost(open)
 	a, c := b.pairBy(start, size)
 	a.write(t, 0, pattern(1, size))
 	b.stop(2, c)
