@@ -278,6 +278,28 @@ func TestListEnds(t *testing.T) {
 	b.equal()
 }
 
+// TestRemovedWhileFilled (BOUNDED): a copy is removed in the middle of its resync. Its node gets back the room of the
+// blocks that the stream has brought.
+func TestRemovedWhileFilled(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	filled, g := b.asked(1), newBarrier()
+	nodes, start, leave := b.listing(4 << 20)
+	leave(2)
+	g.armed.Store(true)
+	filled.Store(new(g.pass))
+	start(2, false)
+	<-g.reached
+	defer close(g.open)
+	nodes[1].write(t, 0, pattern(1, blockSize))
+	eventually(t, "node 2 lists the write", func() bool { return nodes[2].missedRoom.Load() < missedRoom })
+	b.removeReplica(2)
+	eventually(t, "the copy is freed", func() bool { return nodes[2].store.Volume(1) == nil })
+	if listed := missedRoom - nodes[2].missedRoom.Load(); listed != 0 {
+		t.Errorf("%d chunks are still listed", listed)
+	}
+}
+
 // TestMissedTrim (Y11): a host trims far more chunks than the lists of a node have room for. Blocks that are written
 // afterwards are still listed.
 func TestMissedTrim(t *testing.T) {

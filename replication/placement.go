@@ -43,6 +43,7 @@ func (v *Volume) forgetCopy() {
 	}
 	v.copy.replica.Store(nil)
 	v.dropBlocked()
+	v.missed.reset()
 	v.copy.ackTo, v.copy.refused = nil, nil
 }
 
