@@ -12,6 +12,7 @@ import (
 	"os"
 	"regexp"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -35,6 +36,7 @@ type machine struct {
 	isolated atomic.Bool             // its links to the other nodes are cut
 	doomed   atomic.Bool             // a write or a flush is about to fail
 	damaged  atomic.Bool             // its pool has lost something
+	clogged  atomic.Bool             // damaged segments have kept its pool full
 
 	mu       sync.Mutex
 	r        *rand.Rand
@@ -198,6 +200,9 @@ func (m *machine) config() (lsfs.Config, *hardware) {
 
 func (m *machine) storeEvent(e lsfs.Event) {
 	m.o.logf("store %d: %s: %s", m.id, e.Code, e.Text)
+	if e.Code == "no-space" && strings.Contains(e.Text, "Damaged blocks") {
+		m.clogged.Store(true)
+	}
 	if e.Code == "refs-low" || (e.Code == "counter-corrected" || e.Code == "corrupt") && !m.damaged.Load() {
 		m.o.failf("store %d: %s", m.id, e.Text)
 	}

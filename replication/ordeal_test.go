@@ -332,15 +332,17 @@ func (o *ordeal) verify() {
 // awaitRest waits until the disks have next to nothing to do. Without hosts all work has to end, and a drain that has
 // not ended must say why.
 func (o *ordeal) awaitRest() {
-	most := int64(4 << 20)
 	for _, p := range o.running() {
 		p.store.StopScrub() // a scheduled one is slow
-		stuck := slices.ContainsFunc(p.store.Devices(), func(d disks.Info) bool { return d.Stuck != "" })
-		if stuck || len(p.store.Scrub().Lost) > 0 {
-			most += 8 << 20 // a drain, the cleaner and repairs try unreadable blocks again each minute
-		}
 	}
 	rests := func() bool {
+		most := int64(4 << 20)
+		for _, p := range o.running() {
+			stuck := slices.ContainsFunc(p.store.Devices(), func(d disks.Info) bool { return d.Stuck != "" })
+			if stuck || len(p.store.Scrub().Lost) > 0 || o.machines[p.self].clogged.Load() {
+				most += 8 << 20 // a drain, the cleaner and repairs try unreadable blocks again each minute
+			}
+		}
 		o.traffic.Store(0)
 		return pause(o.ctx, time.Minute) && o.traffic.Load() < most || !o.healthy() // then resyncs are repeated
 	}
