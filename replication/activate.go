@@ -164,8 +164,9 @@ func (a *activation) readyOwn(ctx context.Context) (m lsfs.Meta, err error) {
 }
 
 // equalizeAll makes the other copies in sync equal to this node's, or yields to a newer one (M3). It tries again
-// until all are equal, and resigns if damage here prevents that. equal is false if ctx ends or the reign is over.
+// until all are equal or struck. equal is false if ctx ends or the reign is over.
 func (a *activation) equalizeAll(ctx context.Context, m lsfs.Meta) (equal bool, err error) {
+	failingSince := map[NodeID]Instant{}
 	for {
 		others, ok := a.of.inSyncOthers(a.epoch)
 		if !ok {
@@ -177,8 +178,15 @@ func (a *activation) equalizeAll(ctx context.Context, m lsfs.Meta) (equal bool, 
 		} else if len(stands) == len(others) {
 			did := a.inTurn(a.epoch, others, "replica is not equal yet", func(peer NodeID) error {
 				err := a.equalize(ctx, peer, stands[peer], a.epoch, m)
-				if unread(err) {
+				switch since, failing := failingSince[peer]; {
+				case err == nil:
+					delete(failingSince, peer)
+				case unread(err):
 					a.resign(err)
+				case !failing:
+					failingSince[peer] = a.now()
+				case since.After(a.timing.Stall) < a.now():
+					a.strike(peer)
 				}
 				return err
 			})
@@ -294,6 +302,17 @@ func (a *activation) resign(cause error) {
 	if proposed {
 		a.tell(levelError, "activation-failed", "this node's copy is damaged, so another node takes over: %v", cause)
 	}
+}
+
+// strike gives up a replica that cannot be made equal, for example because its pool is full (M3). It answers each
+// attempt, so M1 does not take it for stuck. It has promised and its log is no longer than ours, so nothing is lost.
+func (a *activation) strike(peer NodeID) {
+	now := a.now()
+	a.of.event(func(g *reign.Machine) {
+		if g.Record().Epoch == a.epoch {
+			g.Broken(now, peer)
+		}
+	})
 }
 
 // equalize makes the content of a replica that has promised equal to ours (M3).

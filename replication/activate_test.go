@@ -11,6 +11,7 @@ import (
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs"
+	"github.com/twinsan/twinsan/replication/wire"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -153,6 +154,81 @@ func TestUnreadableTail(t *testing.T) {
 			if events := b.eventsOf(1); strings.Count(events, "activation-failed") != 1 {
 				t.Errorf("events: %s", events)
 			}
+		})
+	}
+}
+
+// TestUnreadableTailOfThree (M3): the owner has made one replica equal in part when it meets its damage. The other two
+// copies agree afterwards, and have all that was acknowledged.
+func TestUnreadableTailOfThree(t *testing.T) {
+	t.Parallel()
+	const size = 4 << 20
+	b := newBench(t)
+	b.members = []NodeID{1, 2, 3}
+	disks, _, open := b.onDisks(3)
+	start := b.carryingLost(open)
+	start(3)
+	a, _ := b.pairBy(start, size)
+	b.addReplica(3, ReplicaID{3})
+	b.inSync(1, 2, 3)
+	want := pattern(1, size)
+	a.write(t, 0, want)
+	b.stopAll()
+	const intact, spoilt = 100, 2 * wire.ChunkBlocks
+	tail(t, disks[1], open(1), b.key, []vol.BlockNo{intact, spoilt})
+	disks[1].FlipBit(placeOn(t, disks[1], pattern(1001, 64*blockSize)[:64]), 8*2000)
+	nodes := []*testNode{start(2), start(3), start(1)}
+	eventually(t, "another node owns the volume", func() bool { return b.record().Owner != 1 })
+	b.inSync(1, 2, 3)
+	b.equal()
+	with := bytes.Clone(want)
+	copy(with[intact*blockSize:], pattern(1000, 64*blockSize))
+	for _, n := range nodes {
+		if got := n.all(t, size); !bytes.Equal(got, want) && !bytes.Equal(got, with) {
+			t.Errorf("the content differs through node %d", n.self)
+		}
+	}
+}
+
+// refusingPool fails each write of a resync with err while refuses is set.
+type refusingPool struct {
+	Pool
+	refuses *atomic.Bool
+	err     error
+}
+
+func (p refusingPool) Append(op *lsfs.Op) {
+	if op.Kind == lsfs.OpCopy && p.refuses.Load() {
+		failWith(op, p.err)
+	}
+	p.Pool.Append(op)
+}
+
+// TestRefusedTail (M3): both nodes stop, and the owner's log ends with a write that the replica cannot store. The owner
+// serves alone until it can.
+func TestRefusedTail(t *testing.T) {
+	t.Parallel()
+	for name, cause := range map[string]error{"full": lsfs.ErrNoSpace, "damaged": &lsfs.CorruptError{What: "page"}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			b := newBench(t)
+			b.timing.Stall = quick.Stall
+			disks, start, open := b.onDisks(2)
+			b.pairBy(start, 4<<20)
+			b.stopAll()
+			tail(t, disks[1], open(1), b.key, []vol.BlockNo{100})
+			var refuses atomic.Bool
+			refuses.Store(true)
+			b.wrapPool(2, func(p Pool) Pool { return refusingPool{p, &refuses, cause} })
+			start(2)
+			a := start(1)
+			b.inSync(1)
+			if !bytes.Equal(a.read(t, 100*blockSize, 64*blockSize), pattern(1000, 64*blockSize)) {
+				t.Error("the owner's last write is lost")
+			}
+			refuses.Store(false)
+			b.inSync(1, 2)
+			b.equal()
 		})
 	}
 }
