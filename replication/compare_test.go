@@ -204,7 +204,7 @@ func TestCheckAfterRollback(t *testing.T) {
 	a, c := b.pair(1 << 20)
 	b.outgrow(a, c)
 	grow.armed.Store(true)
-	if err := a.Volume(1).RollBack(t.Context(), 77); err != nil {
+	if err := a.Volume(1).RollBack(t.Context(), 77, nil); err != nil {
 		t.Fatal(err)
 	}
 	res, err := a.Volume(1).Check(t.Context(), nil)

@@ -252,7 +252,7 @@ func TestForgeryWhileRolledBack(t *testing.T) {
 				var admin sync.WaitGroup
 				due.Store(new(func() {
 					admin.Go(func() {
-						if err := v.RollBack(t.Context(), 10); err != nil {
+						if err := v.RollBack(t.Context(), 10, nil); err != nil {
 							t.Error(err)
 						}
 					})

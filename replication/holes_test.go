@@ -38,7 +38,7 @@ func TestHolesAreNotCompared(t *testing.T) {
 	if err := v.TakeSnapshot(t.Context(), 50); err != nil {
 		t.Fatal(err)
 	}
-	if err := v.RollBack(t.Context(), 50); err != nil {
+	if err := v.RollBack(t.Context(), 50, nil); err != nil {
 		t.Fatal(err)
 	}
 	b.stop(1, nodes[1])
@@ -75,7 +75,7 @@ func TestLengthOfClears(t *testing.T) {
 		nodes[1].write(t, i*chunkBytes, pattern(i, blockSize))
 	}
 	leave(2)
-	if err := v.RollBack(t.Context(), 50); err != nil {
+	if err := v.RollBack(t.Context(), 50, nil); err != nil {
 		t.Fatal(err)
 	}
 	b.stop(1, nodes[1]) // it forgets which chunks the rollback has changed (Y16)

@@ -94,7 +94,7 @@ func (a *administrator) snapshot(all claim) {
 func (a *administrator) rollBack(all claim, id vol.ID) {
 	next := a.model.at(area{vol: id}).part(0, all.n)
 	switch err := a.atOwner(all.vol, fmt.Sprint("rollback to ", id), func(ctx context.Context, v *Volume) error {
-		return v.RollBack(ctx, id)
+		return v.RollBack(ctx, id, nil)
 	}); {
 	case err == nil:
 		a.model.at(all.area).set(0, next)

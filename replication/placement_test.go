@@ -391,7 +391,7 @@ func TestCopyGoesInARollback(t *testing.T) {
 	}
 	end.armed.Store(true)
 	done := make(chan error, 1)
-	go func() { done <- a.Volume(1).RollBack(t.Context(), 77) }()
+	go func() { done <- a.Volume(1).RollBack(t.Context(), 77, nil) }()
 	<-end.reached
 	b.removeReplica(2)
 	time.Sleep(50 * time.Millisecond) // node 2 has read that

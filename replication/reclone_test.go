@@ -232,7 +232,7 @@ func TestCloneRolledBack(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.cloneImage(0, 2, 0, CloneBytesMax)
-	if err := v.RollBack(t.Context(), 10); err != nil {
+	if err := v.RollBack(t.Context(), 10, nil); err != nil {
 		t.Fatal(err)
 	}
 	v.mu.Lock()

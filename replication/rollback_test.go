@@ -43,7 +43,7 @@ func TestFailedRollback(t *testing.T) {
 			}
 			a.write(t, 0, pattern(2, 64<<10))
 			epoch := b.record().Epoch
-			if err := a.Volume(1).RollBack(t.Context(), 77); err != nil {
+			if err := a.Volume(1).RollBack(t.Context(), 77, nil); err != nil {
 				t.Fatal(err)
 			}
 			b.inSync(1, 2)
@@ -98,7 +98,7 @@ func TestMissedRollback(t *testing.T) {
 			must(a.Volume(1).TakeSnapshot(t.Context(), 11))
 			write(20 * chunkBytes)
 			for _, id := range c.to {
-				must(a.Volume(1).RollBack(t.Context(), id))
+				must(a.Volume(1).RollBack(t.Context(), id, nil))
 			}
 			write(30 * chunkBytes)
 			if c.restart {
@@ -162,7 +162,7 @@ func TestRollbackIsRecloned(t *testing.T) {
 			if c.missed {
 				snapshot()
 			}
-			if err := a.Volume(1).RollBack(t.Context(), 10); err != nil {
+			if err := a.Volume(1).RollBack(t.Context(), 10, nil); err != nil {
 				t.Fatal(err)
 			}
 			if c.then != nil {
@@ -193,7 +193,7 @@ func TestRollbackOfAnotherHistory(t *testing.T) {
 	for i := range uint64(50) {
 		a.write(t, 0, pattern(i, blockSize))
 	}
-	if err := a.Volume(1).RollBack(t.Context(), 10); err != nil {
+	if err := a.Volume(1).RollBack(t.Context(), 10, nil); err != nil {
 		t.Fatal(err)
 	}
 	b.promote()

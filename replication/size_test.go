@@ -217,7 +217,7 @@ func (at *barrier) rollBack(t *testing.T, n *testNode) (done chan error) {
 	t.Helper()
 	at.armed.Store(true)
 	done = make(chan error, 1)
-	go func() { done <- n.Volume(1).RollBack(t.Context(), 77) }()
+	go func() { done <- n.Volume(1).RollBack(t.Context(), 77, nil) }()
 	select {
 	case <-at.reached:
 	case err := <-done:
@@ -356,7 +356,7 @@ func TestRolledBackWhenDeposed(t *testing.T) {
 	slow.held = held
 	slow.mu.Unlock()
 	done := make(chan error, 1)
-	go func() { done <- a.Volume(1).RollBack(t.Context(), 77) }()
+	go func() { done <- a.Volume(1).RollBack(t.Context(), 77, nil) }()
 	select {
 	case <-held:
 	case err := <-done:
@@ -400,7 +400,7 @@ func TestChunkBehindRollback(t *testing.T) {
 		t.Fatal(err)
 	}
 	done := make(chan error, 1)
-	go func() { done <- v.RollBack(t.Context(), 77) }()
+	go func() { done <- v.RollBack(t.Context(), 77, nil) }()
 	waits := func() bool {
 		v.mu.Lock()
 		defer v.mu.Unlock()

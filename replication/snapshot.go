@@ -241,12 +241,9 @@ func (s *snapshots) FindSnapshot(ctx context.Context, id vol.ID) (found bool, er
 // its size, and the part beyond the end of the snapshot is empty. Requests wait meanwhile. It runs at
 // the owner (ErrNotOwner, and nothing happened). ErrNoSnapshot: there is none. After any other error it
 // may have happened.
-func (s *snapshots) RollBack(ctx context.Context, id vol.ID) error {
-	return s.RollBackIf(ctx, id, func() error { return nil })
-}
-
-// RollBackIf is RollBack (C7) if may returns nil. The volume is locked meanwhile: no request can come between.
-func (s *snapshots) RollBackIf(ctx context.Context, id vol.ID, may func() error) error {
+//
+// may can refuse the rollback; nil allows it. The volume is locked when may is called, so no request comes between.
+func (s *snapshots) RollBack(ctx context.Context, id vol.ID, may func() error) error {
 	return s.await(ctx, func() error {
 		h := wholeVolume(true)
 		if err := s.of.lock(h, nil, ctx.Done()); err != nil {
@@ -258,8 +255,10 @@ func (s *snapshots) RollBackIf(ctx context.Context, id vol.ID, may func() error)
 			return ErrNoSnapshot
 		}
 		missed := s.of.foreseeRollback(ctx, c, x) // it takes time, so the checks follow it
-		if err := may(); err != nil {
-			return err
+		if may != nil {
+			if err := may(); err != nil {
+				return err
+			}
 		}
 		if err := c.AdmitRollback(id); err != nil {
 			return fmt.Errorf("%w: %w", ErrNoSpace, err)

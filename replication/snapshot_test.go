@@ -213,7 +213,7 @@ func TestSnapshotsAgainstModel(t *testing.T) {
 			}
 		case k == 9:
 			for id, was := range snaps { // any
-				if err := b.owner(1).Volume(1).RollBack(t.Context(), id); err != nil {
+				if err := b.owner(1).Volume(1).RollBack(t.Context(), id, nil); err != nil {
 					t.Fatalf("roll back: %v", err)
 				}
 				clear(live)
@@ -257,7 +257,7 @@ func TestSnapshotsAgainstModel(t *testing.T) {
 	}
 	sameSnapshots(t, snaps, a, c)
 	b.equal()
-	if err := b.owner(1).Volume(1).RollBack(t.Context(), 7777); !errors.Is(err, ErrNoSnapshot) {
+	if err := b.owner(1).Volume(1).RollBack(t.Context(), 7777, nil); !errors.Is(err, ErrNoSnapshot) {
 		t.Errorf("roll back to nothing: %v", err)
 	}
 }
@@ -301,7 +301,7 @@ func TestSnapshotsMissed(t *testing.T) {
 		delete(of, id)
 	}
 	a.ReconcileSnapshots(known(100, of))
-	if err := a.Volume(1).RollBack(t.Context(), 13); err != nil {
+	if err := a.Volume(1).RollBack(t.Context(), 13, nil); err != nil {
 		t.Fatal(err)
 	}
 	copy(live, snaps[13])
@@ -331,7 +331,7 @@ func TestSnapshotsMissed(t *testing.T) {
 	}
 	// And it can own: what it has is right.
 	a.moveTo(t, 2)
-	if err := b.owner(1).Volume(1).RollBack(t.Context(), 16); err != nil {
+	if err := b.owner(1).Volume(1).RollBack(t.Context(), 16, nil); err != nil {
 		t.Fatal(err)
 	}
 	if !a.holds(t, snaps[16]) {
@@ -636,14 +636,14 @@ func TestRollBackUnderLoad(t *testing.T) {
 	}
 	for range 10 {
 		pause(t.Context(), 20*time.Millisecond)
-		if err := b.owner(1).Volume(1).RollBack(t.Context(), 10); err != nil {
+		if err := b.owner(1).Volume(1).RollBack(t.Context(), 10, nil); err != nil {
 			t.Fatal(err)
 		}
 	}
 	stop.Store(true)
 	group.Wait()
 	b.equal()
-	if err := b.owner(1).Volume(1).RollBack(t.Context(), 10); err != nil {
+	if err := b.owner(1).Volume(1).RollBack(t.Context(), 10, nil); err != nil {
 		t.Fatal(err)
 	}
 	for _, n := range []*testNode{a, c} {

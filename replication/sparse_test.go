@@ -22,7 +22,7 @@ func (n *testNode) rollBackThin(t *testing.T) {
 	n.write(t, 0, pattern(1, blockSize))
 	n.write(t, thinChunks/2*chunkBytes, pattern(2, blockSize))
 	v, ctx := n.Volume(1), t.Context()
-	if err := errors.Join(v.TakeSnapshot(ctx, 10), v.RollBack(ctx, 10), v.TakeSnapshot(ctx, 11)); err != nil {
+	if err := errors.Join(v.TakeSnapshot(ctx, 10), v.RollBack(ctx, 10, nil), v.TakeSnapshot(ctx, 11)); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -112,7 +112,7 @@ func TestForgeryAcrossRollback(t *testing.T) {
 			a.sendSparse.Store(sparse)
 			leave(2)
 			a.rollBackThin(t)
-			if err := a.Volume(1).RollBack(t.Context(), 10); err != nil {
+			if err := a.Volume(1).RollBack(t.Context(), 10, nil); err != nil {
 				t.Fatal(err)
 			}
 			for i := range uint64(written) {
@@ -132,7 +132,7 @@ func TestForgeryAcrossRollback(t *testing.T) {
 func TestForgeryWhileEmptied(t *testing.T) {
 	for name, empty := range map[string]func(*testNode) error{
 		"unmap":    func(n *testNode) error { return n.do(&Request{Op: OpUnmap, Len: 2 * chunkBytes}) },
-		"rollback": func(n *testNode) error { return n.Volume(1).RollBack(t.Context(), 10) },
+		"rollback": func(n *testNode) error { return n.Volume(1).RollBack(t.Context(), 10, nil) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -278,6 +278,9 @@ func (sn *Snapshots) RollBackVolume(ctx context.Context, volume, snapshot string
 	failure := ""
 	if err != nil {
 		failure = err.Error()
+		if !errors.Is(err, ErrNotFound) && !errors.Is(err, replication.ErrNoSpace) {
+			err = fmt.Errorf("%w\n  it may have been carried out all the same; to make sure, repeat it", err)
+		}
 	}
 	// The request may have ended; the end of the rollback must be recorded all the same.
 	after, cancel := context.WithTimeout(context.WithoutCancel(ctx), outcomeMax)

@@ -1,7 +1,9 @@
 package server
 
 import (
+	"bytes"
 	"context"
+	"errors"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -42,6 +44,35 @@ func TestChangesWhileSnapshotsAreDropped(t *testing.T) {
 		t.Fatal(err)
 	}
 	l.awaitVolume(n, "next", status.VolumeOnline, "a")
+}
+
+// The step of a rollback may reach the owner after its caller has given up. It must not undo what hosts have written
+// since.
+func TestLateRollback(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	l, _, n := solo(t)
+	if _, err := n.Volumes.CreateVolume(ctx, VolumeSpec{Name: "vm", Size: 8 << 20}); err != nil {
+		t.Fatal(err)
+	}
+	id := l.awaitVolume(n, "vm", status.VolumeOnline, "a").ID
+	taken, err := n.Snapshots.CreateSnapshots(ctx, "empty", []string{"vm"}, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	step := SnapshotStep{Act: ActRollBack, Volume: id, Snapshot: taken[0].ID}
+	if err := errors.Join(n.cluster.BeginRollback(ctx, id, step.Snapshot),
+		n.cluster.EndRollback(ctx, id, step.Snapshot, "no answer")); err != nil {
+		t.Fatal(err)
+	}
+	want, got := bytes.Repeat([]byte{7}, 4096), make([]byte, 4096)
+	volumeIO(t, n, id, replication.OpWrite, 0, want)
+	if _, err := n.Snapshots.SnapshotStep(ctx, step); !errors.Is(err, ErrRefused) {
+		t.Errorf("the late step: %v", err)
+	}
+	if volumeIO(t, n, id, replication.OpRead, 0, got); !bytes.Equal(got, want) {
+		t.Error("the write is undone")
+	}
 }
 
 // Owners that do not answer take the keeper the time of one, however many they are.

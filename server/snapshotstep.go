@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/twinsan/twinsan/replication"
 	"github.com/twinsan/twinsan/server/cluster"
@@ -53,9 +54,9 @@ func (o *snapshotOwners) SnapshotStep(ctx context.Context, step SnapshotStep) (f
 	case ActFind:
 		found, err = v.FindSnapshot(ctx, step.Snapshot)
 	case ActRollBack:
-		err = v.RollBack(ctx, step.Snapshot)
+		err = v.RollBack(ctx, step.Snapshot, func() error { return o.mayRollBack(ctx, step) })
 	case ActReturn:
-		err = v.RollBackIf(ctx, step.Snapshot, func() error { return o.mayReturn(ctx, step) })
+		err = v.RollBack(ctx, step.Snapshot, func() error { return o.mayReturn(ctx, step) })
 	default:
 		err = fmt.Errorf("%w: step %q", ErrInvalid, step.Act)
 	}
@@ -67,6 +68,23 @@ func (o *snapshotOwners) SnapshotStep(ctx context.Context, step SnapshotStep) (f
 		return false, fmt.Errorf("%w: %w", ErrNotFound, err)
 	}
 	return found, err
+}
+
+// quorumWait bounds the wait for the quorum before a rollback, because the requests of hosts wait meanwhile.
+const quorumWait = 5 * time.Second
+
+// mayRollBack refuses a step that comes after the recorded end of its rollback: hosts may have written since.
+func (o *snapshotOwners) mayRollBack(ctx context.Context, step SnapshotStep) error {
+	ctx, cancel := context.WithTimeout(ctx, quorumWait)
+	defer cancel()
+	state, err := o.route.cluster.Sync(ctx)
+	if err != nil {
+		return err
+	}
+	if v := state.Volume(step.Volume); v == nil || v.Restoring != step.Snapshot {
+		return fmt.Errorf("%w: the rollback of volume %s was given up", ErrRefused, state.VolumeName(step.Volume))
+	}
+	return nil
 }
 
 // mayReturn refuses a step that comes too late: the volume has other content by now.

@@ -282,7 +282,7 @@ func (w *world) rollBack(id vol.ID) {
 	}
 	losses := w.clients[0].regs[volume][0].begin().losses
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-	err := v.RollBack(ctx, id)
+	err := v.RollBack(ctx, id, nil)
 	cancel()
 	w.note("rollback", uint64(volume), uint64(id), b2u(err == nil))
 	w.logf("rollback of volume %d to snapshot %d: %v", volume, id, err)

@@ -155,7 +155,7 @@ func (w *world) rolledBackUnder() {
 	rolled := reg.sent(first)
 	ctx, cancel := timeout(10 * time.Second)
 	defer cancel()
-	if err := v.RollBack(ctx, ready[0]); err != nil {
+	if err := v.RollBack(ctx, ready[0], nil); err != nil {
 		w.fail("C7: a rollback ends with: %v", err)
 	}
 	reg.good(rolled)

@@ -375,7 +375,7 @@ func (x *Rollback) apply(e *edit) Result {
 			name = "snapshot " + s.Name
 		}
 		if x.Failure != "" {
-			e.event(Warning, "rollback-failed", "volume %s was not rolled back to %s: %s", v.Name, name, x.Failure)
+			e.event(Warning, "rollback-failed", "the rollback of volume %s to %s has failed: %s", v.Name, name, x.Failure)
 		} else {
 			e.event(Warning, "volume-rolled-back", "volume %s was rolled back to %s", v.Name, name)
 		}
@@ -387,7 +387,7 @@ func (x *Rollback) apply(e *edit) Result {
 	case s.State != SnapshotReady:
 		return refuse(CodeRefused, "snapshot %s is being taken; try again in a moment", e.snapshotName(s))
 	case v.Restoring != 0:
-		return refuse(CodeRefused, "volume %s is being rolled back already", v.Name)
+		return refuse(CodeRefused, "volume %s is being rolled back already; try again in a minute", v.Name)
 	case e.open(v).Code != CodeOK:
 		return e.open(v)
 	}
