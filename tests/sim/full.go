@@ -18,6 +18,7 @@ import (
 type crowding struct {
 	mu     sync.Mutex
 	full   [maxNodes + 1]int // by node: open faults
+	tight  bool              // a full pool refuses all that grows, and not only half of it
 	owners map[reign]replication.NodeID
 }
 
@@ -38,7 +39,11 @@ func (c *crowding) owned(rec *replication.Record) {
 
 // crowd fills the pool of a node for a while.
 func (w *world) crowd() (func(), time.Duration) {
-	id := w.anyNode()
+	return w.exhaust(w.anyNode()), w.span(10 * time.Second)
+}
+
+// exhaust makes the pool of a node full, until free is called.
+func (w *world) exhaust(id replication.NodeID) (free func()) {
 	add := func(n int) {
 		w.crowding.mu.Lock()
 		w.crowding.full[id] += n
@@ -49,7 +54,7 @@ func (w *world) crowd() (func(), time.Duration) {
 	return func() {
 		add(-1)
 		w.touch(time.Now(), id)
-	}, w.span(10 * time.Second)
+	}
 }
 
 // room returns an error if the pool is full and op finds no room in it.
@@ -58,9 +63,10 @@ func (s *store) room(op *lsfs.Op) error {
 	c.mu.Lock()
 	owner, known := c.owners[reign{op.Volume, op.ID.Epoch}]
 	full := c.full[s.p.id] > 0 && (op.Kind == lsfs.OpCopy || op.Kind == lsfs.OpReclone || known && owner != s.p.id)
+	tight := c.tight
 	c.mu.Unlock()
 	grows := op.Kind == lsfs.OpWrite || op.Kind == lsfs.OpCopy || op.Kind == lsfs.OpClone || op.Kind == lsfs.OpReclone
-	if full && grows && s.w.fullRandom.chance(0.5) {
+	if full && grows && (tight || s.w.fullRandom.chance(0.5)) {
 		return fmt.Errorf("volume %d: %w", op.Volume, lsfs.ErrNoSpace)
 	}
 	return nil

@@ -73,6 +73,8 @@ var mutants = []struct{ name, rule string }{
 	{"M3-target-tail", "levelling leaves the replica's own tail"},
 	{"M3-longest", "the new owner's log wins although another is longer"},
 	{"M3-epoch", "the owner serves before the EPOCH record is on all copies"},
+	{"M3-resign", "a new owner keeps the volume although it cannot read what the others lack"},
+	{"M3-strike", "a new owner waits without end for a replica that cannot be made equal"},
 	{"M3-unable", "a new owner that cannot activate keeps the volume, and strikes the good copies"},
 	{"M4-joining", "operations are acknowledged without a replica that is about to be proposed"},
 	{"M4-level", "a replica is proposed before it has everything"},

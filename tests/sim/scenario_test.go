@@ -137,6 +137,8 @@ var scenarios = []scenario{
 	{name: "a stray command of a node that dies unseen", nodes: 2, play: (*world).strayOfDeadUnseen},
 	{name: "links break while a replica is taken in", nodes: 2, play: (*world).brokenWhileTakenIn, locked: true},
 	{name: "a replica comes back from a long cut", nodes: 2, play: (*world).backFromCut},
+	{name: "a replica without room for the owner's last writes", nodes: 2, play: (*world).noRoomForTail, locked: true},
+	{name: "an owner that cannot read its last writes", nodes: 2, play: (*world).rottenTail, locked: true},
 	{name: "an owner dies while it makes the first of two copies equal", nodes: 3, play: (*world).halfLevelled,
 		locked: true},
 	{name: "an owner dies, and what it had asked of its heir is at work", nodes: 2, play: (*world).levelledAfter,
