@@ -375,7 +375,8 @@ func (x *Rollback) apply(e *edit) Result {
 			name = "snapshot " + s.Name
 		}
 		if x.Failure != "" {
-			e.event(Warning, "rollback-failed", "the rollback of volume %s to %s has failed: %s", v.Name, name, x.Failure)
+			e.event(Warning, "rollback-failed", "the rollback of volume %s to %s has failed: %s", v.Name, name,
+				x.Failure)
 		} else {
 			e.event(Warning, "volume-rolled-back", "volume %s was rolled back to %s", v.Name, name)
 		}
