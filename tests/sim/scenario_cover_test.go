@@ -68,7 +68,7 @@ func (w *world) candidateHears() {
 	w.net.mu.Lock()
 	w.net.rate = 1 << 30
 	w.net.mu.Unlock()
-	if !w.eventually(time.Now().Add(30*time.Second), func() bool { return w.serves(2) }) {
+	if !w.servesWithin(2, 30*time.Second) {
 		w.fail("I20: node 2 does not become owner: %s", w.state(time.Now()))
 	}
 	end()

@@ -11,7 +11,7 @@ func (w *world) failedOwner() {
 	p, _ := w.processAt(1)
 	p.poison.Store(true)
 	w.open.Go(func() { c.pinned(1, reg, 500*time.Millisecond) })
-	if !w.eventually(time.Now().Add(5*time.Second), func() bool { return w.serves(2) }) {
+	if !w.servesWithin(2, 5*time.Second) {
 		w.fail("M10: nobody serves, and only one disk has failed: %s", w.state(time.Now()))
 	}
 	c.pinned(2, reg, 5*time.Second)

@@ -60,7 +60,7 @@ func (w *world) noRoomForTail() {
 	w.crowding.mu.Unlock()
 	w.tailOfOwner()
 	free := w.exhaust(2)
-	if !w.eventually(time.Now().Add(20*time.Second), func() bool { return w.serves(1) }) {
+	if !w.servesWithin(1, 20*time.Second) {
 		w.fail("M3: node 1 waits for a replica that has no room; %s", w.state(time.Now()))
 	}
 	w.mend(free)
@@ -69,11 +69,8 @@ func (w *world) noRoomForTail() {
 // rottenTail: the owner cannot read a block of the writes that only it has.
 func (w *world) rottenTail() {
 	w.tailOfOwner()
-	d := w.disks[1]
-	d.mu.Lock()
-	d.volumes[1].at[w.clients[0].regs[1][1].no].rotten = true
-	d.mu.Unlock()
-	if !w.eventually(time.Now().Add(20*time.Second), func() bool { return w.serves(2) }) {
+	w.spoil(1, w.clients[0].regs[1][1])
+	if !w.servesWithin(2, 20*time.Second) {
 		w.fail("M3: node 2 does not get the volume of an owner with a damaged copy; %s", w.state(time.Now()))
 	}
 	w.mend(func() {})

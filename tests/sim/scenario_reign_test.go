@@ -190,7 +190,7 @@ func (w *world) beaconsOfDeposed() {
 	w.await("node 2 owns", func() bool { return w.serves(2) })
 	time.Sleep(time.Second)
 	w.procs[2].kill(true)
-	if !w.eventually(time.Now().Add(10*time.Second), func() bool { return w.serves(3) }) {
+	if !w.servesWithin(3, 10*time.Second) {
 		w.fail("L1, W2: nobody takes over from an owner that died: %s", w.state(time.Now()))
 	}
 	w.mend(func() {
@@ -417,7 +417,7 @@ func (w *world) lateEviction() {
 
 // aloneLook waits for longer than a start takes, and reads if node 2 serves.
 func (w *world) aloneLook(reg *register) {
-	if w.eventually(time.Now().Add(16*time.Second), func() bool { return w.serves(2) }) {
+	if w.servesWithin(2, 16*time.Second) {
 		w.clients[1].readAt(2, reg, 10*time.Second)
 	}
 }

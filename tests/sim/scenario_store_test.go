@@ -279,10 +279,7 @@ func (w *world) lostBlock() {
 		for w.put(c, 1, reg, stamp(uint64(500+reg.no), true)) != nil && w.failure() == "" {
 		}
 	}
-	d := w.disks[1]
-	d.mu.Lock()
-	d.volumes[1].at[reg.no].rotten = true
-	d.mu.Unlock()
+	w.spoil(1, reg)
 	w.revive(2)
 	w.await("both in sync", w.healthy)
 	if !w.restore[1].Load() {

@@ -192,6 +192,19 @@ func (w *world) serves(id replication.NodeID) bool {
 	return ok && n.Volume(1) != nil && n.Volume(1).Serving()
 }
 
+// servesWithin waits until a node serves volume 1. It returns false if that takes longer than limit.
+func (w *world) servesWithin(id replication.NodeID, limit time.Duration) bool {
+	return w.eventually(time.Now().Add(limit), func() bool { return w.serves(id) })
+}
+
+// spoil damages a block of volume 1 on the disk of a node.
+func (w *world) spoil(id replication.NodeID, reg *register) {
+	d := w.disks[id]
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.volumes[1].at[reg.no].rotten = true
+}
+
 // readAt reads a block through one node, again and again until it is answered.
 func (c *client) readAt(id replication.NodeID, reg *register, limit time.Duration) bool {
 	for end := time.Now().Add(limit); time.Now().Before(end) && c.w.failure() == ""; {
@@ -315,7 +328,7 @@ func (w *world) oneWay() {
 	w.clients[0].pinned(1, w.clients[0].regs[1][0], time.Minute)
 	control := w.cutOff(1)
 	data, _ := w.faultCut([]cutLink{{2, 1, false}})
-	if !w.eventually(time.Now().Add(8*time.Second), func() bool { return w.serves(2) }) {
+	if !w.servesWithin(2, 8*time.Second) {
 		w.fail("Z5: nobody serves although a node could: %s", w.state(time.Now()))
 	}
 	w.mend(func() { control(); data() })
