@@ -113,7 +113,7 @@ type unmappedCopy struct {
 
 func (c unmappedCopy) Fingerprints(ctx context.Context, start vol.BlockNo, dst []dedup.Fingerprint) error {
 	if !c.mended() {
-		return &lsfs.CorruptError{What: "page"}
+		return errBadPage
 	}
 	return c.Copy.Fingerprints(ctx, start, dst)
 }
@@ -190,25 +190,11 @@ func TestUnreadableTailOfThree(t *testing.T) {
 	}
 }
 
-// refusingPool fails each write of a resync with err while refuses is set.
-type refusingPool struct {
-	Pool
-	refuses *atomic.Bool
-	err     error
-}
-
-func (p refusingPool) Append(op *lsfs.Op) {
-	if op.Kind == lsfs.OpCopy && p.refuses.Load() {
-		failWith(op, p.err)
-	}
-	p.Pool.Append(op)
-}
-
 // TestRefusedTail (M3): both nodes stop, and the owner's log ends with a write that the replica cannot store. The owner
 // serves alone until it can.
 func TestRefusedTail(t *testing.T) {
 	t.Parallel()
-	for name, cause := range map[string]error{"full": lsfs.ErrNoSpace, "damaged": &lsfs.CorruptError{What: "page"}} {
+	for name, cause := range map[string]error{"full": lsfs.ErrNoSpace, "damaged": errBadPage} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			b := newBench(t)
@@ -217,16 +203,19 @@ func TestRefusedTail(t *testing.T) {
 			b.pairBy(start, 4<<20)
 			b.stopAll()
 			tail(t, disks[1], open(1), b.key, []vol.BlockNo{100})
-			var refuses atomic.Bool
-			refuses.Store(true)
-			b.wrapPool(2, func(p Pool) Pool { return refusingPool{p, &refuses, cause} })
+			var faults *faulty
+			b.wrapPool(2, func(p Pool) Pool {
+				faults = newFaulty(p)
+				faults.broken.Store(&cause)
+				return faults
+			})
 			start(2)
 			a := start(1)
 			b.inSync(1)
 			if !bytes.Equal(a.read(t, 100*blockSize, 64*blockSize), pattern(1000, 64*blockSize)) {
 				t.Error("the owner's last write is lost")
 			}
-			refuses.Store(false)
+			faults.broken.Store(nil)
 			b.inSync(1, 2)
 			b.equal()
 		})

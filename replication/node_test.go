@@ -391,13 +391,16 @@ func (b *bench) startOver(id NodeID, store *lsfs.Store) *testNode {
 	return n
 }
 
-// faulty is a pool that says of one unmap that it had no room.
+// errBadPage is the error of a store that cannot read its metadata.
+var errBadPage error = &lsfs.CorruptError{What: "page"}
+
+// faulty is a pool with faults that a test switches on.
 type faulty struct {
 	Pool
-	full   atomic.Bool
-	sealed atomic.Bool                       // no room for copies of shared metadata
-	tight  atomic.Bool                       // no room to unmap more than a leaf at once
-	broken atomic.Pointer[lsfs.CorruptError] // the error of each change of a map
+	full   atomic.Bool           // the next unmap reports that it had no room
+	sealed atomic.Bool           // no room for copies of shared metadata
+	tight  atomic.Bool           // no room to unmap more than a leaf at once
+	broken atomic.Pointer[error] // the error of each change of a map
 }
 
 func newFaulty(p Pool) *faulty {
@@ -429,7 +432,7 @@ func (f *faulty) Append(op *lsfs.Op) {
 	}
 	if bad := f.broken.Load(); bad != nil && (op.Kind == lsfs.OpUnmap || op.Kind == lsfs.OpCopy ||
 		op.Kind == lsfs.OpWrite) {
-		failWith(op, bad)
+		failWith(op, *bad)
 	}
 	f.Pool.Append(op)
 }
@@ -858,7 +861,7 @@ func TestDamagedReplica(t *testing.T) {
 	b := newBench(t)
 	a, c := b.pair(4 << 20)
 	a.write(t, 0, pattern(1, 64<<10))
-	c.faults.broken.Store(&lsfs.CorruptError{What: "page"})
+	c.faults.broken.Store(&errBadPage)
 	if err := c.do(&Request{Op: OpUnmap, Off: 4096, Len: 8192}); err != nil {
 		t.Fatal(err)
 	}

@@ -189,7 +189,7 @@ func TestFullStranger(t *testing.T) {
 	}
 	a, c := b.pair(16 << 20)
 	a.write(t, 0, pattern(1, 64<<10))
-	c.faults.broken.Store(&lsfs.CorruptError{What: "page"})
+	c.faults.broken.Store(&errBadPage)
 	a.write(t, 0, pattern(2, 64<<10))
 	b.inSync(1)
 	pool.full.Store(true)
@@ -209,7 +209,7 @@ func TestFailedFilling(t *testing.T) {
 	b := newBench(t)
 	a, c := b.pair(16 << 20)
 	a.write(t, 0, pattern(1, 64<<10))
-	c.faults.broken.Store(&lsfs.CorruptError{What: "page"})
+	c.faults.broken.Store(&errBadPage)
 	a.write(t, 0, pattern(2, 64<<10))
 	b.inSync(1)
 	v := a.Volume(1)

@@ -216,7 +216,7 @@ func (p *declining) Append(op *lsfs.Op) {
 		done := op.Done
 		op.Kind = lsfs.OpSnapshot // without an id it only takes its number
 		op.Done = func(op *lsfs.Op, err error) {
-			op.Kind, op.Done, op.Refused = lsfs.OpWrite, done, &lsfs.CorruptError{What: "page"}
+			op.Kind, op.Done, op.Refused = lsfs.OpWrite, done, errBadPage
 			done(op, err)
 		}
 	}
