@@ -335,7 +335,7 @@ func TestOverwriteNearlyFull(t *testing.T) {
 }
 
 // TestPinnedMoves: the cleaner moves a block that only a pin keeps alive, and a write refers to it then. After a crash
-// the place that it was moved to is in use.
+// the place that it was moved to is in use, and counts as cold.
 func TestPinnedMoves(t *testing.T) {
 	r := newRig(t, 1, 24<<20)
 	s := r.start()
@@ -358,7 +358,8 @@ func TestPinnedMoves(t *testing.T) {
 	}
 	was := place()
 	s.rooms().cleaner.empty(was.Segment(), toClean)
-	if place() == was {
+	moved := place()
+	if moved == was {
 		t.Fatal("the block was not moved")
 	}
 	c.must(&Op{Kind: OpWrite, Volume: 1, ID: vol.OpID{Epoch: 1, Seq: 3}, Start: 7, Count: 1, Blocks: []dedup.Block{b},
@@ -366,6 +367,11 @@ func TestPinnedMoves(t *testing.T) {
 	r = r.crash(devicetest.CrashOptions{})
 	mustClose(t, s)
 	s = r.start()
+	s.segs.Inspect(func() {
+		if got := s.segs.At(moved.Segment()).Stream(); got != streamCold {
+			t.Errorf("its segment has the label of stream %d", got)
+		}
+	})
 	mustCheck(t, s)
 	mustClose(t, s)
 }

@@ -2,13 +2,18 @@ package replication
 
 import (
 	"bytes"
+	"context"
+	"log/slog"
 	"net"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
+	"github.com/twinsan/twinsan/replication/link"
 	"github.com/twinsan/twinsan/replication/wire"
+	"github.com/twinsan/twinsan/vol"
 )
 
 // flip is a bit that is to be flipped on its way between two nodes, in the next bytes that have a block.
@@ -100,4 +105,39 @@ func TestNoCommonVersion(t *testing.T) {
 	if events := b.eventsOf(1); strings.Count(events, "peer-version") != 1 || a.linkTo(2) != nil {
 		t.Errorf("events: %q, link: %v", events, a.linkTo(2) != nil)
 	}
+}
+
+// onLog calls a function with each message.
+type onLog struct {
+	slog.Handler
+	call func(message string)
+}
+
+func (onLog) Enabled(context.Context, slog.Level) bool { return true }
+
+func (h onLog) Handle(_ context.Context, r slog.Record) error {
+	h.call(r.Message)
+	return nil
+}
+
+// TestPositionsBeforeLink: a tick may queue resyncs as soon as there is a link, and orders them by the positions in the
+// peer's greeting.
+func TestPositionsBeforeLink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPeer(2)
+		var stands []vol.Seq
+		n := newBench(t).loneNode(onLog{slog.DiscardHandler, func(string) {
+			if p.link.Load() != nil {
+				stands = append(stands, p.stands(1))
+			}
+		}}, func() {})
+		conn, _ := net.Pipe()
+		l := link.New(2, conn, n.now, 0)
+		defer l.Fail(net.ErrClosed)
+		(&dialer{peer: p, node: n}).up(l, &wire.Greeting{
+			Replicas: []wire.Position{{Volume: 1, Durable: vol.OpID{Epoch: 1, Seq: 90}}}})
+		if len(stands) == 0 || stands[0] != 90 {
+			t.Errorf("with its link the peer stands at %d", stands)
+		}
+	})
 }

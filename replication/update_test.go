@@ -27,23 +27,30 @@ func (f onDial) Dial(context.Context, NodeID) (net.Conn, error) {
 	return nil, net.ErrClosed
 }
 
+// loneNode returns node 1 with an empty store. It reaches no other node.
+func (b *bench) loneNode(log slog.Handler, dial onDial) *Node {
+	_, _, open := b.onDisks(1)
+	store, err := lsfs.Open(b.t.Context(), lsfs.Config{Devices: []string{"disk"}, OpenDevice: open(1)})
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	n := NewNode(Config{Self: 1, Pool: Local(store), Control: seat{b.court, 1}, Flush: func() {},
+		Logger: slog.New(log), Transport: dial, DropSessions: func(vol.ID, string) {}})
+	b.t.Cleanup(func() {
+		n.Close()
+		store.Close()
+	})
+	return n
+}
+
 // TestVolumesBeforeLinks (B2): a node that starts knows its volumes before it greets. Only the answer tells them that
 // the peer has lost its copies.
 func TestVolumesBeforeLinks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t)
-		_, _, open := b.onDisks(1)
-		store, err := lsfs.Open(t.Context(), lsfs.Config{Devices: []string{"disk"}, OpenDevice: open(1)})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer store.Close()
 		var n *Node
 		known := make(chan bool, 1)
-		n = NewNode(Config{Self: 1, Pool: Local(store), Control: seat{b.court, 1}, Flush: func() {},
-			Logger: slog.New(slowLog{slog.DiscardHandler}), Transport: onDial(func() { known <- n.Volume(1) != nil }),
-			DropSessions: func(vol.ID, string) {}})
-		defer n.Close()
+		n = b.loneNode(slowLog{slog.DiscardHandler}, func() { known <- n.Volume(1) != nil })
 		n.Update([]Record{{Volume: 1, Epoch: 2, Owner: 2, InSync: []NodeID{2}}}, b.members)
 		if !<-known {
 			t.Error("the node dials before it has its volumes")

@@ -169,7 +169,8 @@ func TestSnapshots(t *testing.T) {
 		ErrRefused) {
 		t.Errorf("a clone of a snapshot that the owner lacks: %v", err)
 	}
-	if _, _, _, err := b.Snapshots.RollBackVolume(ctx, "db", "lost", false, false); !errors.Is(err, ErrNotFound) {
+	if _, _, _, err := b.Snapshots.RollBackVolume(ctx, "db", "lost", false, false); !errors.Is(err, ErrNotFound) ||
+		strings.Contains(err.Error(), "may have been carried out") {
 		t.Errorf("rolled back to a snapshot that the owner lacks: %v", err)
 	}
 	if _, err := b.Snapshots.DeleteSnapshot(ctx, "db", "lost", false); err != nil {

@@ -2,9 +2,11 @@ package server
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -72,6 +74,45 @@ func TestLateRollback(t *testing.T) {
 	}
 	if volumeIO(t, n, id, replication.OpRead, 0, got); !bytes.Equal(got, want) {
 		t.Error("the write is undone")
+	}
+}
+
+// lostAnswers has other nodes do the steps of snapshots, and loses their answers.
+type lostAnswers struct{ labPeers }
+
+func (p lostAnswers) SnapshotStep(ctx context.Context, node replication.NodeID, address string,
+	step SnapshotStep) (bool, error) {
+	_, err := p.labPeers.SnapshotStep(ctx, node, address, step)
+	return false, cmp.Or(err, errors.New("connection reset"))
+}
+
+// The owner carries out a rollback, and its answer is lost. The error says that this is possible, and the rollback can
+// be repeated at once.
+func TestUnansweredRollback(t *testing.T) {
+	t.Parallel()
+	ctx, l := t.Context(), newLab(t)
+	owner, asked := l.pair()
+	want, got := bytes.Repeat([]byte{7}, 4096), make([]byte, 4096)
+	l.fill(owner, asked, want)
+	v := owner.cluster.State().VolumeNamed("vm")
+	if v.Record.Owner != owner.cluster.Self() {
+		owner, asked = asked, owner
+	}
+	if _, err := owner.Snapshots.CreateSnapshots(ctx, "s", []string{"vm"}, ""); err != nil {
+		t.Fatal(err)
+	}
+	volumeIO(t, owner, v.ID, replication.OpWrite, 0, make([]byte, 4096))
+	asked.SetPeers(lostAnswers{labPeers{l}})
+	_, _, _, err := asked.Snapshots.RollBackVolume(ctx, "vm", "s", false, false)
+	if err == nil || !strings.Contains(err.Error(), "may have been carried out") {
+		t.Errorf("without an answer: %v", err)
+	}
+	if volumeIO(t, owner, v.ID, replication.OpRead, 0, got); !bytes.Equal(got, want) {
+		t.Error("the owner has not rolled back")
+	}
+	asked.SetPeers(labPeers{l})
+	if _, _, _, err := asked.Snapshots.RollBackVolume(ctx, "vm", "s", false, false); err != nil {
+		t.Errorf("repeated: %v", err)
 	}
 }
 
