@@ -281,7 +281,8 @@ func (c *cleaner) full(full bool) {
 	text := "the pool is full: writes of new data fail"
 	if n := c.badSegments(); n > 0 {
 		text += fmt.Sprintf(". Damaged blocks keep %d segments in use until another node supplies them: "+
-			"bring all nodes up", n)
+			"bring all nodes up. If they are up, have the lost blocks listed, and write or delete them: "+
+			"twinsan scrub start --full-speed", n)
 		c.badFound.raise()
 	}
 	c.news.Warn("the pool is full: the cleaner finds no space to free")

@@ -377,7 +377,7 @@ func TestRefetchEndsShortage(t *testing.T) {
 			}
 			synctest.Wait()
 			if events := told.of("no-space"); !errors.Is(err, ErrNoSpace) || len(events) == 0 ||
-				!strings.Contains(events[0], "Damaged blocks") {
+				!strings.Contains(events[0], "Damaged blocks") || !strings.Contains(events[0], "scrub start") {
 				t.Fatalf("without the other node: %v, %q", err, events)
 			}
 			time.Sleep(5 * refetchLate)
