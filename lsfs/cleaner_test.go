@@ -1,6 +1,7 @@
 package lsfs
 
 import (
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -70,6 +71,43 @@ func TestReadErrorsPass(t *testing.T) {
 		if n := badSegments(s); n > 0 {
 			t.Errorf("%d segments are left alone although all can be read", n)
 		}
+	})
+}
+
+// TestMetadataReadErrorsPass: the cleaner can read the blocks of its segments, but for some seconds not their
+// identities. It moves them later, without another node.
+func TestMetadataReadErrorsPass(t *testing.T) {
+	oneClient(t)
+	synctest.Test(t, func(t *testing.T) {
+		const blocks = 1000
+		r := newRig(t, 1, 24<<20)
+		r.cfg.ScrubInterval = -1
+		s := r.start()
+		defer mustClose(t, s)
+		v, _ := poured(t, s, blocks)
+		if err := errors.Join(s.checkpoint(), s.checkpoint()); err != nil {
+			t.Fatal(err)
+		}
+		forgetPages(s)
+		disk := r.disks["disk0"]
+		core{s}.metadataAt(func(at format.Addr) {
+			if at != 0 {
+				_, off := s.segs.Locate(at)
+				disk.FailRange(devicetest.Read, off, off+format.PageSize, nil)
+			}
+		})
+		r.drainToNew(t, s)
+		time.Sleep(5 * time.Second)
+		if badSegments(s) == 0 {
+			t.Fatal("the cleaner has met no error")
+		}
+		disk.Heal()
+		time.Sleep(2 * unreadAgain)
+		if d := deviceAt(t, s, "disk0"); d.State != disks.Drained {
+			t.Errorf("%+v", d)
+		}
+		mustHold(t, v, 0, blocks, noise)
+		mustCheck(t, s)
 	})
 }
 

@@ -83,7 +83,7 @@ func (c *mover) finish(n uint32, why purpose) {
 		}
 		err = c.contents(n)
 	}
-	unread := c.from.failure() != nil
+	unread := c.from.failure() != nil || refused(err) // the identities may be on another disk
 	// After an error too: a gap would hide the later commits of the open segment. A failed write stops the store.
 	_ = c.to.send()
 	c.releaseHead()
