@@ -17,7 +17,8 @@ import (
 // given up, or if the cleaner cannot move all of its data. The refetcher reads only metadata here: the identities say
 // which blocks these are, the maps where they are. It reports no block as lost.
 // A segment gets attempts until it is empty while its device leaves, or while operations wait for room. Otherwise the
-// next attempt follows much later: the other nodes may have been away, but mostly they lack the block.
+// next attempt follows much later: the other nodes may have been away, but mostly they lack the block. No other node
+// has the pages of metadata, so the pauses between the attempts on these double up to refetchAgain.
 type refetcher struct {
 	repairer
 	store   refetchStore
@@ -34,9 +35,10 @@ type refetcher struct {
 	// the bound grows with the pool.
 	setBytes int
 
-	tried   map[uint32]bool // bad segments that have had an attempt lately
-	fetched int64           // blocks of the last attempt
-	took    time.Duration   // of the last attempt
+	tried      map[uint32]bool // bad segments that have had an attempt lately
+	pagesTried map[uint32]bool // bad segments whose pages the next attempt leaves out
+	fetched    int64           // blocks of the last attempt
+	took       time.Duration   // of the last attempt
 }
 
 // refetchStore is what emptying bad segments needs of the store.
@@ -80,6 +82,7 @@ func (k *refetcher) loop() {
 
 // attempts makes attempts while any segment is due for one.
 func (k *refetcher) attempts(ctx context.Context) {
+	first, pagesAgain := time.Now(), time.Time{}
 	for pause, least := refetchSoon, refetchSoon; len(k.due()) > 0; {
 		select {
 		case <-time.After(pause):
@@ -87,6 +90,9 @@ func (k *refetcher) attempts(ctx context.Context) {
 			return
 		}
 		began := time.Now()
+		if !began.Before(pagesAgain) {
+			k.pagesTried, pagesAgain = map[uint32]bool{}, began.Add(min(began.Sub(first), refetchAgain))
+		}
 		k.fetched = 0
 		err := k.attempt(ctx)
 		k.took = time.Since(began)
@@ -170,7 +176,10 @@ func (k *refetcher) empty(ctx context.Context, segments []uint32) error {
 				k.tried[n] = true
 			}
 			seg := k.segs.At(n)
-			chosen[n], blocks, metadata = true, blocks || seg.Live() > 0, metadata || seg.Pages() > 0
+			chosen[n], blocks = true, blocks || seg.Live() > 0
+			if seg.Pages() > 0 && !k.pagesTried[n] {
+				k.pagesTried[n], metadata = true, true
+			}
 		}
 	})
 	in := func(segment uint32) bool { return int(segment) < len(chosen) && chosen[segment] }

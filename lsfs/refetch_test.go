@@ -190,6 +190,44 @@ func TestRefetchForDrain(t *testing.T) {
 	})
 }
 
+// TestRefetchOfLostPage: a drain waits for a damaged page of metadata. The page is read again ever more rarely, and the
+// drain ends within an hour when the disk returns the right bytes.
+func TestRefetchOfLostPage(t *testing.T) {
+	oneClient(t)
+	synctest.Test(t, func(t *testing.T) {
+		const blocks = 1000
+		r := newRig(t, 1, 24<<20)
+		r.cfg.ScrubInterval = -1
+		s := r.start()
+		defer mustClose(t, s)
+		v, _ := poured(t, s, blocks)
+		if err := errors.Join(s.checkpoint(), s.checkpoint()); err != nil {
+			t.Fatal(err)
+		}
+		forgetPages(s)
+		r.spoilPage(s, v.mapTree.Top)
+		r.drainToNew(t, s)
+		time.Sleep(3 * refetchAgain)
+		minutes := 0 // in which the disk was read
+		for range 60 {
+			before := r.disks["disk0"].Counts(devicetest.Read)
+			if time.Sleep(time.Minute); before < r.disks["disk0"].Counts(devicetest.Read) {
+				minutes++
+			}
+		}
+		if d := deviceAt(t, s, "disk0"); minutes > 1 || d.State != disks.Draining || d.Stuck == "" {
+			t.Errorf("reads in %d minutes of an hour: %+v", minutes, d)
+		}
+		r.spoilPage(s, v.mapTree.Top) // flips the bits back
+		time.Sleep(refetchAgain + 3*refetchLate)
+		if d := deviceAt(t, s, "disk0"); d.State != disks.Drained {
+			t.Errorf("%+v", d)
+		}
+		mustHold(t, v, 0, blocks, noise)
+		mustCheck(t, s)
+	})
+}
+
 // TestRefetchForCleaner: the cleaner meets two damaged blocks. One is repaired at once. No node has the other, which is
 // asked for once, and again when its disk is to be drained.
 func TestRefetchForCleaner(t *testing.T) {
