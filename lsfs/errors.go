@@ -58,8 +58,16 @@ type CorruptError struct {
 }
 
 func (e *CorruptError) Error() string {
-	s := fmt.Sprintf("corrupt %s on %s segment %d offset %d: checksum %08x, expected %08x", e.What, e.Device, e.Segment,
-		e.Offset, e.Found, e.Expected)
+	s := "corrupt " + e.What
+	if e.Device != noDevice {
+		s += fmt.Sprintf(" on %s segment %d offset %d", e.Device, e.Segment, e.Offset)
+	}
+	if e.Found != e.Expected && !e.Refused() {
+		s += fmt.Sprintf(": checksum %08x, expected %08x", e.Found, e.Expected)
+	}
+	if e.BID == unknownBlock {
+		return s + fmt.Sprintf(" (volume %d block %d): the block's metadata was lost", e.Volume, e.Block)
+	}
 	if e.BID != 0 {
 		s += fmt.Sprintf(" (bid %d, volume %d block %d)", e.BID, e.Volume, e.Block)
 	}
