@@ -1,11 +1,14 @@
 package lsfs
 
 import (
+	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
 	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/lsfs/format"
@@ -72,6 +75,55 @@ func TestReadErrorsPass(t *testing.T) {
 			t.Errorf("%d segments are left alone although all can be read", n)
 		}
 	})
+}
+
+// TestOutageOfDisk: a disk refuses all reads until the pool counts as full. Writes go on soon after it answers again.
+// Its blocks are fetched from the other node only if the outage lasts.
+func TestOutageOfDisk(t *testing.T) {
+	oneClient(t)
+	for _, lasts := range []time.Duration{20 * time.Second, unreadAgain + 20*time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			r, rng := newRig(t, 1, 24<<20), testRand(1)
+			r.cfg.ScrubInterval = -1
+			s := r.start()
+			defer mustClose(t, s)
+			numbers := make([]uint64, s.Room().Usable*8/10/dedup.BlockSize) // of the blocks' contents
+			for i := range numbers {
+				numbers[i] = uint64(i)
+			}
+			v, c := poured(t, s, len(numbers))
+			var asked atomic.Bool
+			s.setBlockDonor(func(context.Context, dedup.Fingerprint, []Place) (dedup.Block, error) {
+				asked.Store(true)
+				return dedup.Block{}, ErrNotFound
+			})
+			overwriteAll := func() (err error) {
+				for i := 0; i < len(numbers) && err == nil; i++ {
+					block, number := rng.IntN(len(numbers)), rng.Uint64()
+					if err = c.do(c.write(1, v.Meta().Durable.Seq+1, vol.BlockNo(block), noise(number))); err == nil {
+						numbers[block] = number
+					}
+				}
+				return err
+			}
+			disk, end := r.disks["disk0"], time.Now().Add(lasts)
+			disk.FailRange(devicetest.Read, 0, disk.Size(), nil)
+			if err := overwriteAll(); !errors.Is(err, ErrNoSpace) {
+				t.Fatalf("in the outage: %v", err)
+			}
+			time.Sleep(time.Until(end))
+			disk.Heal()
+			time.Sleep(lasts/8 + time.Second)
+			if err := overwriteAll(); err != nil {
+				t.Errorf("after an outage of %v: %v", lasts, err)
+			}
+			if asked.Load() != (unreadAgain < lasts) {
+				t.Errorf("in an outage of %v the other node was asked: %v", lasts, asked.Load())
+			}
+			mustHold(t, v, 0, len(numbers), func(block uint64) []byte { return noise(numbers[block]) })
+			mustCheck(t, s)
+		})
+	}
 }
 
 // TestMetadataReadErrorsPass: the cleaner can read the blocks of its segments, but for some seconds not their

@@ -83,7 +83,7 @@ func (c *mover) finish(n uint32, why purpose) {
 		}
 		err = c.contents(n)
 	}
-	unread := c.from.failure() != nil || refused(err) // the identities may be on another disk
+	refusing := c.refusingDisk(err)
 	// After an error too: a gap would hide the later commits of the open segment. A failed write stops the store.
 	_ = c.to.send()
 	c.releaseHead()
@@ -102,12 +102,12 @@ func (c *mover) finish(n uint32, why purpose) {
 		left = err == nil && !failed && (seg.Live() != 0 || seg.Pages() != 0 && again)
 		seg.Clean(cuts + 1)
 		if left || err != nil && !errors.Is(err, errNoRoom) {
-			seg.GiveUp(unread)
+			seg.GiveUp(refusing != nil)
 			c.badFound.raise()
 		}
 	})
-	if unread {
-		c.unread.add(began)
+	if refusing != nil {
+		c.unread.add(refusing, began)
 	}
 	if left {
 		c.reportLeft(n)
@@ -115,6 +115,18 @@ func (c *mover) finish(n uint32, why purpose) {
 	if err != nil && !errors.Is(err, errNoRoom) && !failed {
 		c.news.Warn("segment cannot be cleaned", "segment", n, "err", err)
 	}
+}
+
+// refusingDisk returns the disk that has failed a read of the segment or of its identities, or nil. err is the result
+// of emptying it.
+func (c *mover) refusingDisk(err error) *disks.Disk {
+	if damage := c.from.failure(); damage != nil {
+		return c.segs.DiskOf(damage.Segment)
+	}
+	if damage, ok := errors.AsType[*CorruptError](err); ok && damage.Refused() {
+		return c.segs.DiskOf(damage.Segment)
+	}
+	return nil
 }
 
 func (c *mover) read(n uint32) error {

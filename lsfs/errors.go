@@ -112,11 +112,5 @@ func unreadable(err error) bool {
 	return errors.As(err, &damage) && !errors.Is(err, disks.ErrLost)
 }
 
-// refused reports whether an error comes from a read that a device has failed. Such a read may succeed later.
-func refused(err error) bool {
-	damage, ok := errors.AsType[*CorruptError](err)
-	return ok && damage.Refused()
-}
-
 // errNoDevices: the configuration names neither devices nor a way to search for them.
 var errNoDevices = errors.New("config: no devices, and nowhere to search for them")

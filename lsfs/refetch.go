@@ -25,6 +25,7 @@ type refetcher struct {
 	members *disks.Membership
 	segs    *disks.Segments
 	news    news
+	unread  *unread
 	found   signal // there may be more bad segments
 	life    context.Context
 	end     context.CancelFunc // of life
@@ -88,6 +89,9 @@ func (k *refetcher) attempts(ctx context.Context) {
 		case <-time.After(pause):
 		case <-ctx.Done():
 			return
+		}
+		if k.unread.mayPass() {
+			continue
 		}
 		began := time.Now()
 		if !began.Before(pagesAgain) {

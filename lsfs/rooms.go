@@ -42,7 +42,8 @@ func (r *rooms) furnish(s *Store, c *Config) {
 	r.furnishCleaner(s, c)
 	r.furnishMerger(s, c)
 	r.refetcher = refetcher{repairer: r.repairer(s), store: core{s}, members: s.members, segs: s.segs, news: s.news,
-		found: r.cleaner.badFound, tourBytes: s.cfg.tourBytes(), setBytes: max(s.cfg.tourBytes(), setBytesMax)}
+		unread: &r.cleaner.unread, found: r.cleaner.badFound, tourBytes: s.cfg.tourBytes(),
+		setBytes: max(s.cfg.tourBytes(), setBytesMax)}
 	r.refetcher.life, r.refetcher.end = context.WithCancel(context.Background())
 	r.explaining = make(chan struct{}, 1)
 }
