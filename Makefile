@@ -114,6 +114,7 @@ test-sim:
 	$(MAKE) --no-print-directory sim-short
 	$(MAKE) --no-print-directory mutants
 	$(MAKE) --no-print-directory ordeal SEED=1 SEEDS=12
+	$(MAKE) --no-print-directory ordeal SEED=13 SEEDS=4 OUTAGES=1
 
 ## lint: gofmt, 120 columns, go vet, staticcheck, allowed imports; warnings are errors
 # "go tool" would compile the standard library once more, with flags of its own.
@@ -175,9 +176,9 @@ sim-race:
 	CGO_ENABLED=1 GORACE='$(DETECTOR) $(GORACE)' $(GO) test -race -count 1 -timeout 0 ./tests/sim -run '^TestSeeds$$' \
 		-sim.seeds $(SEEDS) -sim.seed $(SEED) -sim.length $(LENGTH) $(if $(HARD),-sim.hard)
 
-## ordeal: nodes with real stores in virtual time, SEEDS of them from SEED; STORY=1 tells what happens
+## ordeal: nodes with real stores in virtual time, SEEDS of them from SEED; OUTAGES=1 has disks pause, STORY=1 tells all
 ordeal:
-	STORY=$(STORY) tests/ordeal.sh $(SEED) $(SEEDS)
+	STORY=$(STORY) OUTAGES=$(OUTAGES) tests/ordeal.sh $(SEED) $(SEEDS)
 
 ## sim-hours: fresh seeds in the background until it is stopped, or for LIMIT=8h; it goes on where it was
 sim-hours:

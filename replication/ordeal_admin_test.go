@@ -98,7 +98,7 @@ func (a *administrator) rollBack(all claim, id vol.ID) {
 	}); {
 	case err == nil:
 		a.model.at(all.area).set(0, next)
-	case passing(err), errors.Is(err, ErrNoSpace) && a.mayLackRoom(area{}), a.alone:
+	case passing(err), errors.Is(err, ErrNoSpace) && a.mayLackRoom(area{}), a.mayLose():
 		a.look(all, next)
 	default:
 		a.failf("rollback to %d: %v", id, err)

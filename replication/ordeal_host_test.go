@@ -193,7 +193,7 @@ func (h *host) change(c claim, r Request, next *content) {
 	switch {
 	case err == nil:
 		h.model.at(c.area).set(c.off, next)
-	case passing(err), err == ErrNoSpace && h.mayLackRoom(c.area), err == ErrMedium && h.alone:
+	case passing(err), err == ErrNoSpace && h.mayLackRoom(c.area), err == ErrMedium && h.mayLose():
 		h.look(c, next)
 	default:
 		h.failf("operation %d of %v: %v", r.Op, c, err)
@@ -260,7 +260,7 @@ func (h *host) read(c claim, yield func(off, n int, got []byte)) {
 		switch err := h.persist(part, func() error { return h.send(part, &r) }); {
 		case err == nil:
 			yield(off, part.n, r.Data)
-		case err == ErrMedium && h.alone:
+		case err == ErrMedium && h.mayLose():
 			yield(off, part.n, nil)
 		default:
 			h.failf("read of %v: %v", part, err)
@@ -275,7 +275,8 @@ func (h *host) compareExtents(c claim) {
 	h.with(func() {
 		r := Request{Op: OpExtents, Off: h.lead + uint64(c.off), Len: uint64(c.n),
 			Extents: make([]Extent, 0, 1+h.r.IntN(8))}
-		if err := h.persist(c, func() error { return h.send(c, &r) }); err != nil && !(err == ErrMedium && h.rot) {
+		err := h.persist(c, func() error { return h.send(c, &r) })
+		if err != nil && !(err == ErrMedium && (h.rot || h.mayLose())) {
 			h.failf("extents of %v: %v", c, err)
 		}
 		at := c.off

@@ -116,7 +116,10 @@ func (m *machine) process() *process {
 }
 
 // sound returns true if a process of the machine has no reason to fail a read.
-func (m *machine) sound(p *process) bool { return p.alive() && !m.doomed.Load() && !m.damaged.Load() }
+func (m *machine) sound(p *process) bool { return p.alive() && !m.doomed.Load() && !m.hurt() }
+
+// hurt returns true if the store of the machine may meet data that it cannot read.
+func (m *machine) hurt() bool { return m.damaged.Load() || m.o.shaken.Load() }
 
 func (m *machine) draw(n int) int {
 	m.mu.Lock()
@@ -203,7 +206,7 @@ func (m *machine) storeEvent(e lsfs.Event) {
 	if e.Code == "no-space" && strings.Contains(e.Text, "Damaged blocks") {
 		m.clogged.Store(true)
 	}
-	if e.Code == "refs-low" || (e.Code == "counter-corrected" || e.Code == "corrupt") && !m.damaged.Load() {
+	if e.Code == "refs-low" || (e.Code == "counter-corrected" || e.Code == "corrupt") && !m.hurt() {
 		m.o.failf("store %d: %s", m.id, e.Text)
 	}
 }
@@ -385,9 +388,9 @@ func (o *ordeal) storeFailed(n *testNode, err error) {
 	m := o.machines[n.self]
 	if p := m.process(); p != nil && p.testNode == n {
 		o.logf("the store of node %d fails: %v", n.self, err)
-		if p.failed.Store(true); !m.damaged.Load() && !m.doomed.Load() {
+		if p.failed.Store(true); !m.hurt() && !m.doomed.Load() {
 			o.failf("the sound store of node %d fails: %v", n.self, err)
-		} else if errors.Is(err, lsfs.ErrNoSpace) {
+		} else if errors.Is(err, lsfs.ErrNoSpace) && !o.shaken.Load() {
 			o.failf("node %d withdraws for lack of room: %v", n.self, err)
 		}
 	}

@@ -56,6 +56,7 @@ type ordealPlan struct {
 	reserves bool // pools keep room for reservedVolume
 	caches   bool // nodes have a flash cache
 	upgrades bool // the cluster begins with the features of the first release
+	outages  bool // disks answer late, or refuse reads, for some seconds
 	hosts    int
 	lead     uint64        // bytes of holes in each volume before the part that hosts use
 	trip     time.Duration // of the links
@@ -102,6 +103,7 @@ type ordeal struct {
 	calm   atomic.Bool // hosts, administrator and faults begin nothing new
 	short  atomic.Bool // a pool has lost a disk, or drains one
 	raised atomic.Bool // the cluster may use all features
+	shaken atomic.Bool // a disk has refused reads, and the nodes may not have got over that
 	steps  atomic.Int64
 
 	traffic atomic.Int64 // bytes that were read from all disks, or written
@@ -120,6 +122,9 @@ func newOrdeal(t *testing.T, seed uint64) *ordeal {
 	o.ordealPlan = drawOrdeal(r)
 	if !o.reserves && seed%3 == 0 {
 		o.lead = 1<<30 - 2<<20 // the used part spans two pages above the leaves of the map
+	}
+	if o.outages = *ordealOutages; o.outages {
+		o.rot, o.alone = false, false
 	}
 	t.Logf("%+v", o.ordealPlan)
 	o.raised.Store(!o.upgrades)
@@ -165,12 +170,18 @@ func (o *ordeal) base(a area) uint64 {
 
 // mayLackRoom returns true if a change of an area may be refused for that reason.
 func (o *ordeal) mayLackRoom(a area) bool {
+	if o.shaken.Load() { // the cleaner frees nothing that it cannot read
+		return true
+	}
 	if o.reserves && a == (area{vol: reservedVolume}) {
 		// In a cluster such a node gives its volumes away.
 		return slices.ContainsFunc(o.running(), func(p *process) bool { return p.Overdrawn(p.self) })
 	}
 	return o.tight || o.short.Load()
 }
+
+// mayLose returns true if a request may fail for data that cannot be read.
+func (o *ordeal) mayLose() bool { return o.alone || o.shaken.Load() }
 
 // counts returns true if a node is in sync with some volume.
 func (o *ordeal) counts(node NodeID) bool {
@@ -194,8 +205,12 @@ func (o *ordeal) logf(format string, args ...any) {
 // failf ends the run with a failure.
 func (o *ordeal) failf(format string, args ...any) {
 	if o.ctx.Err() == nil {
-		o.t.Errorf("%9.4f VIOLATION: %s\n%srepeat it: make ordeal SEED=%d SEEDS=1 STORY=1", time.Since(o.began).Seconds(),
-			fmt.Sprintf(format, args...), o.state(), o.seed)
+		repeat := fmt.Sprintf("make ordeal SEED=%d SEEDS=1 STORY=1", o.seed)
+		if o.outages {
+			repeat += " OUTAGES=1"
+		}
+		o.t.Errorf("%9.4f VIOLATION: %s\n%srepeat it: %s", time.Since(o.began).Seconds(), fmt.Sprintf(format, args...),
+			o.state(), repeat)
 	}
 	o.cancel()
 }
@@ -297,6 +312,9 @@ func (o *ordeal) play() {
 		actors.Go((&host{o, o.random(4)}).fill)
 	}
 	actors.Go(func() { o.strike(o.random(2)) })
+	if o.outages {
+		actors.Go(func() { o.interrupt(o.random(7)) })
+	}
 	if !o.within(time.Hour, func() bool { return o.steps.Load() >= ordealSteps }) {
 		o.failf("hosts made %d requests in an hour", o.steps.Load())
 	}
@@ -395,7 +413,7 @@ func (o *ordeal) compareCopies() {
 		}
 		report, err := p.store.Check(o.ctx)
 		if err != nil || slices.ContainsFunc(report.Problems, func(f lsfs.Finding) bool {
-			return f.Kind != lsfs.FoundLost || !o.alone
+			return !(f.Kind == lsfs.FoundLost && o.alone || miscounted(f) && o.outages)
 		}) {
 			o.failf("check of node %d: %v, %+v", p.self, err, report)
 		}

@@ -1,6 +1,6 @@
 #!/bin/bash
 # Runs TestOrdeal of package replication on the simulator's runtime, a process for each seed:
-#   [STORY=1] ordeal.sh FIRST COUNT
+#   [STORY=1] [OUTAGES=1] ordeal.sh FIRST COUNT
 # If FIRST is 0, it comes from the clock. See docs/testing.md.
 set -eu -o pipefail
 cd "$(dirname "$0")/.."
@@ -14,7 +14,8 @@ go test -c -tags invariants,simruntime -overlay "$out/_run/overlay.json" -o "$ou
 # Each run writes its story: writing it changes the order of goroutines, so a run without it would be another one.
 play() {
 	local story=$out/ordeal-$1.txt failed=0
-	"$out/ordeal.test" -test.run '^TestOrdeal$' -test.timeout 30m -test.v -ordeal.seed "$1" >"$story" 2>&1 || failed=1
+	"$out/ordeal.test" -test.run '^TestOrdeal$' -test.timeout 30m -test.v -ordeal.seed "$1" ${OUTAGES:+-ordeal.outages} \
+		>"$story" 2>&1 || failed=1
 	if [ -n "${STORY:-}" ]; then
 		cat "$story"
 	elif ((failed)); then
@@ -28,4 +29,4 @@ play() {
 }
 export -f play
 seq "$first" $((first + count - 1)) | xargs -P "$(nproc)" -I {} bash -c 'play {}'
-echo "ok  	ordeal: $count seeds from $first"
+echo "ok  	ordeal: $count seeds from $first${OUTAGES:+, with outages}"
