@@ -126,7 +126,7 @@ func (s *state) applyWrite(r format.Record) error {
 			s.born(BID(e.BID), &e)
 		}
 		if dedup.IsLost(e.Encoding, int(e.Len)) {
-			s.lost.note(Place{v.id, vol.BlockNo(h.Start) + vol.BlockNo(i), 1})
+			s.lost.note(Place{v.id, vol.BlockNo(h.Start) + vol.BlockNo(i), 1}, BID(e.BID))
 		}
 	}
 	s.unshare(v, h.Start, h.Start+uint64(h.Count), true)

@@ -34,10 +34,14 @@ func (s core) lostNow() (runs []Place) {
 		if v != nil && !v.deleting {
 			b, e, missing := v.identity(p.Start)
 			if missing != 0 || b != 0 && (e == nil || format.EntryLost(e)) {
+				if missing == 0 && e != nil {
+					l.putLocked(p, b)
+				}
 				list = append(list, p)
 				continue
 			}
 		}
+		l.displaceLocked(p)
 		delete(l.blocks, p)
 	}
 	l.mu.Unlock()
@@ -79,7 +83,7 @@ func (v *Volume) GiveUp(ctx context.Context, no vol.BlockNo, fp dedup.Fingerprin
 	if err := (core{s}).markDamaged(&l); err != nil {
 		return false, err
 	}
-	s.lost.note(Place{v.id, no, 1})
+	s.lost.note(Place{v.id, no, 1}, l.bid)
 	b, err := s.ReadFingerprint(ctx, &fp, make([]byte, dedup.BlockSize))
 	if err != nil {
 		return false, s.Failure()

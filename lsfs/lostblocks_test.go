@@ -7,6 +7,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
@@ -331,6 +333,45 @@ func TestLostBlocks(t *testing.T) {
 	mustEqual(t, v, want)
 	mustCheck(t, s)
 	mustClose(t, s)
+}
+
+// TestLostInSnapshot: a snapshot keeps lost blocks that are overwritten in its volume. They are named there, and
+// repaired as soon as another node has them.
+func TestLostInSnapshot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, 16<<20)
+		r.cfg.ScrubInterval = -1
+		s := r.start()
+		defer mustClose(t, s)
+		mustCreate(t, s, 1, 100)
+		c := newClient(t, s)
+		bringLost := func(seq vol.Seq, no vol.BlockNo, content uint64) {
+			c.must(&Op{Kind: OpCopy, Volume: 1, ID: vol.OpID{Seq: seq}, Start: no, Count: 1, Pinned: []BID{0},
+				Blocks: []dedup.Block{dedup.LostBlock(c.red.Fingerprint(pattern(content)))}})
+		}
+		expect := func(want ...Place) {
+			t.Helper()
+			if time.Sleep(2 * retryEvery); !slices.Equal(s.Scrub().Lost, want) {
+				t.Errorf("%v are lost, want %v", s.Scrub().Lost, want)
+			}
+		}
+		c.must(c.write(1, 1, 0, pattern(1)))
+		bringLost(1, 5, 5)
+		bringLost(1, 6, 6)
+		c.must(&Op{Kind: OpSnapshot, Volume: 1, ID: vol.OpID{Epoch: 1, Seq: 2}, Snapshot: 2})
+		bringLost(2, 7, 7)
+		bringLost(2, 6, 8)
+		c.must(c.write(1, 3, 5, pattern(1)))
+		c.must(c.write(1, 4, 7, pattern(1)))
+		expect(Place{1, 6, 1}, Place{2, 5, 2})
+		s.setBlockDonor(byPlaceOnly(func(_ vol.ID, no uint64) []byte { return pattern(no) }))
+		expect(Place{1, 6, 1})
+		got := make([]byte, 2*dedup.BlockSize)
+		if err := s.Snapshot(2).Read(t.Context(), 5*dedup.BlockSize, got); err != nil ||
+			!bytes.Equal(got, append(pattern(5), pattern(6)...)) {
+			t.Errorf("the snapshot is not repaired: %v", err)
+		}
+	})
 }
 
 // TestGivenUpIsDurable cuts the power right after a block was given up. Its mark, the last commit of the log, stands

@@ -154,7 +154,7 @@ func (k *refCheck) window(ctx context.Context, w *slotWindow, live bool, d *dang
 			switch n, ok := r.slots.number(b.slot()); {
 			case b == 0:
 			case b == unknownBlock:
-				k.lost.note(Place{v, vol.BlockNo(first) + vol.BlockNo(i), 1})
+				k.lost.note(Place{v, vol.BlockNo(first) + vol.BlockNo(i), 1}, 0)
 			case ok:
 				if r.counts.add(n); d.outdated(b) {
 					d.add(b)

@@ -238,10 +238,9 @@ func (k *refetcher) fetchAll(ctx context.Context, job placeRepairs) error {
 	return k.byPlace(ctx, job)
 }
 
-// rest is a readThrottle.
-func (k *refetcher) rest(ctx context.Context, _ int, took time.Duration) error {
-	k.core.yield(&k.pauses, took, ctx.Done())
-	return errors.Join(ctx.Err(), k.store.Failure())
+// rest is repairer.rest, and ends the attempt when the store has failed.
+func (k *refetcher) rest(ctx context.Context, n int, took time.Duration) error {
+	return errors.Join(k.repairer.rest(ctx, n, took), k.store.Failure())
 }
 
 // count counts the fetched blocks of a list. It ends the attempt if there was no room for them, or nobody to ask.

@@ -81,6 +81,12 @@ func (k *repairer) replace(ctx context.Context, list []repair) {
 	}
 }
 
+// rest is a readThrottle that leaves operations half of the time.
+func (k *repairer) rest(ctx context.Context, _ int, took time.Duration) error {
+	k.core.yield(&k.pauses, took, ctx.Done())
+	return ctx.Err()
+}
+
 // storeAll stores the copies that fetch has found.
 func (k *repairer) storeAll(list []repair) {
 	var found []*repair

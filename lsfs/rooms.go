@@ -83,7 +83,10 @@ func (r *rooms) furnishScrub(s *Store, c *Config) {
 		ScrubCommits:     p.commits.commits,
 	}
 	k.begin, k.settle, k.checkpoint = p.repairs.begin, p.repairs.settle, inside.checkpoint
-	k.retry = func(ctx context.Context) { b.retry(ctx, inside.lostNow()) }
+	k.retry = func(ctx context.Context) {
+		b.retry(ctx, inside.lostNow())
+		p.repairs.retryDisplaced(ctx)
+	}
 }
 
 func (r *rooms) furnishMovers(s *Store, c *Config) {

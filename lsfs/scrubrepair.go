@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/twinsan/twinsan/lsfs/disks"
+	"github.com/twinsan/twinsan/lsfs/format"
 )
 
 // scrubRepairs repairs the damaged blocks that a pass finds, and counts them. A block for which the fingerprint leads
@@ -131,6 +132,33 @@ func (k *scrubRepairs) settle(ctx context.Context) error {
 	return err
 }
 
+// retryDisplaced looks for intact copies of lost blocks whose noted places were overwritten or deleted. If snapshots or
+// clones still have such blocks, that takes a walk of the maps. It notes the places of those that stay lost.
+func (k *scrubRepairs) retryDisplaced(ctx context.Context) {
+	job := placeRepairs{blocks: identitySet{}, throttle: k.rest, damaged: func(l *suspect) bool { return l.e.Lost() }}
+	for _, b := range k.lost.takeDisplaced() {
+		var e format.Entry
+		if alive, _ := k.core.entry(b, &e, nil); alive && e.Lost() { // an unreadable identity is left to the scrub
+			job.blocks.add(b)
+		}
+	}
+	if len(job.blocks) == 0 {
+		return
+	}
+	job.done = func(list []repair) error {
+		k.tell(list)
+		for _, r := range list {
+			if r.err != nil {
+				k.lost.note(r.places[0], r.bid)
+			}
+		}
+		return nil
+	}
+	if err := k.byPlace(ctx, job); err != nil {
+		k.news.Debug("lost blocks are left to the next scrub", "err", err)
+	}
+}
+
 // giveUp marks a block as lost, and names its places.
 func (k *scrubRepairs) giveUp(r *repair) error {
 	if err := k.mark(&r.suspect); err != nil {
@@ -138,7 +166,7 @@ func (k *scrubRepairs) giveUp(r *repair) error {
 	}
 	k.named++
 	for _, p := range r.places {
-		k.lost.note(p)
+		k.lost.note(p, r.bid)
 	}
 	k.news.event(Event{Code: "block-lost",
 		Text: fmt.Sprintf("a damaged block has no intact copy in reach: %v (and as many as share it)", r.places),

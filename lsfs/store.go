@@ -161,7 +161,7 @@ func (s *Store) assemble(c *Config, present []*disks.Disk, sb *format.Superblock
 	s.doubts.low.Store(sb.Halted)
 	s.doubts.dangling.Store(sb.Dangling)
 	for _, p := range c.ScrubFrom.Lost {
-		s.lost.note(p)
+		s.lost.note(p, 0)
 	}
 	if s.index, err = dedup.NewIndex(c.IndexBytes); err != nil {
 		return 0, err

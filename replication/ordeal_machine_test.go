@@ -41,6 +41,7 @@ type machine struct {
 	mu       sync.Mutex
 	r        *rand.Rand
 	hardware *hardware
+	lost     []lsfs.Place // as the last process has noted them; only in runs with outages
 }
 
 // hardware is what outlives a process. machine.mu guards it.
@@ -184,7 +185,8 @@ func (m *machine) config() (lsfs.Config, *hardware) {
 	c := lsfs.Config{Devices: h.paths(), OpenDevice: m.opener(h), PoolRecord: h.record, Event: m.storeEvent,
 		L1Bytes: 1 << 20 << r.IntN(4), MetadataBytes: 8 << 20, IndexBytes: 64 << 10 << r.IntN(5),
 		CheckpointBytes: 256 << 10 << r.IntN(6), ColdAfter: time.Second << r.IntN(10), Discard: r.IntN(2) == 0,
-		Catalogue: m.catalogue, MergeInterval: 3 * time.Second, RootVersion: format.RootOfGroups}
+		Catalogue: m.catalogue, MergeInterval: 3 * time.Second, RootVersion: format.RootOfGroups,
+		ScrubFrom: lsfs.ScrubState{Lost: m.lost}}
 	if m.o.raised.Load() && r.IntN(2) == 0 { // else the node learns the level after its start
 		c.RootVersion = format.RootVersion
 	}
@@ -328,6 +330,12 @@ func (m *machine) end() {
 	}
 	for m.cut(p, killed); p.users.Load() > 0; {
 		time.Sleep(10 * time.Millisecond)
+	}
+	if m.o.outages {
+		lost := p.store.Scrub().Lost
+		m.mu.Lock()
+		m.lost = lost
+		m.mu.Unlock()
 	}
 	m.o.stop(m.id, p.testNode)
 }
