@@ -100,7 +100,7 @@ func (c *cleaner) loop() {
 			c.full(c.store.levels().short()) // operations fail instead of waiting
 		}
 		if ticked && c.may() {
-			c.unread.retry(c.segs)
+			c.unread.retry(c.segs, c.outage.ends())
 			c.cleanAhead()
 			for _, f := range c.timed {
 				f()

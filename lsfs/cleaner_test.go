@@ -81,7 +81,7 @@ func TestReadErrorsPass(t *testing.T) {
 // Its blocks are fetched from the other node only if the outage lasts.
 func TestOutageOfDisk(t *testing.T) {
 	oneClient(t)
-	for _, lasts := range []time.Duration{20 * time.Second, unreadAgain + 20*time.Second} {
+	for _, lasts := range []time.Duration{20 * time.Second, outageGrace + 20*time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			r, rng := newRig(t, 1, 24<<20), testRand(1)
 			r.cfg.ScrubInterval = -1
@@ -117,7 +117,7 @@ func TestOutageOfDisk(t *testing.T) {
 			if err := overwriteAll(); err != nil {
 				t.Errorf("after an outage of %v: %v", lasts, err)
 			}
-			if asked.Load() != (unreadAgain < lasts) {
+			if asked.Load() != (outageGrace < lasts) {
 				t.Errorf("in an outage of %v the other node was asked: %v", lasts, asked.Load())
 			}
 			mustHold(t, v, 0, len(numbers), func(block uint64) []byte { return noise(numbers[block]) })

@@ -15,6 +15,7 @@ type damages struct {
 	index    *dedup.Index
 	segs     *disks.Segments
 	suspects suspects
+	outage   outage
 	found    signal // to the goroutine that writes checkpoints
 }
 

@@ -107,7 +107,8 @@ func (c *mover) finish(n uint32, why purpose) {
 		}
 	})
 	if refusing != nil {
-		c.unread.add(refusing, began)
+		c.outage.suspect(refusing)
+		c.unread.add(began)
 	}
 	if left {
 		c.reportLeft(n)

@@ -70,15 +70,22 @@ func (v *Volume) PinAt(no vol.BlockNo, fp *dedup.Fingerprint) (pinned BID, ok bo
 // GiveUp marks a block as lost that cannot be read here and that no other node has. From then on no write refers to the
 // block, Scrub reports it, and its bytes stay as they are. If this pool holds another block with the same content,
 // GiveUp repairs the lost one from it. The mark or the repair is durable on return. again is true if the block can be
-// read now, or has changed.
+// read now, or has changed. ErrOutage: it is too early to give the block up.
 func (v *Volume) GiveUp(ctx context.Context, no vol.BlockNo, fp dedup.Fingerprint) (again bool, err error) {
 	s := v.s
 	l, err := v.locate(no, nil)
+	if err == nil && (l.bid == 0 || l.e.Fingerprint != fp) {
+		return true, nil
+	}
+	segment := l.e.Addr.Segment()
+	if damage, ok := errors.AsType[*CorruptError](err); ok {
+		segment = damage.Segment
+	}
+	if s.damages.outage.suspect(s.segs.DiskOf(segment)); s.damages.outage.mayPass() {
+		return false, ErrOutage
+	}
 	if err != nil {
 		return false, err
-	}
-	if l.bid == 0 || l.e.Fingerprint != fp {
-		return true, nil
 	}
 	if err := (core{s}).markDamaged(&l); err != nil {
 		return false, err

@@ -54,6 +54,7 @@ type moving struct {
 	posting device.IOLock
 	heads   heads
 	unread  unread
+	outage  *outage
 	packed  packingCounts
 
 	moved    func(kind uint8, bytes int) // called after each write of blocks to a stream

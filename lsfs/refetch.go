@@ -25,7 +25,7 @@ type refetcher struct {
 	members *disks.Membership
 	segs    *disks.Segments
 	news    news
-	unread  *unread
+	outage  *outage
 	found   signal // there may be more bad segments
 	life    context.Context
 	end     context.CancelFunc // of life
@@ -90,7 +90,7 @@ func (k *refetcher) attempts(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		if k.unread.mayPass() {
+		if k.outage.mayPass() {
 			continue
 		}
 		began := time.Now()

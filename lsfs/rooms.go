@@ -42,7 +42,7 @@ func (r *rooms) furnish(s *Store, c *Config) {
 	r.furnishCleaner(s, c)
 	r.furnishMerger(s, c)
 	r.refetcher = refetcher{repairer: r.repairer(s), store: core{s}, members: s.members, segs: s.segs, news: s.news,
-		unread: &r.cleaner.unread, found: r.cleaner.badFound, tourBytes: s.cfg.tourBytes(),
+		outage: &s.damages.outage, found: r.cleaner.badFound, tourBytes: s.cfg.tourBytes(),
 		setBytes: max(s.cfg.tourBytes(), setBytesMax)}
 	r.refetcher.life, r.refetcher.end = context.WithCancel(context.Background())
 	r.explaining = make(chan struct{}, 1)
@@ -91,7 +91,7 @@ func (r *rooms) furnishScrub(s *Store, c *Config) {
 
 func (r *rooms) furnishMovers(s *Store, c *Config) {
 	all := &moving{core: core{s}, segs: s.segs, news: s.news, pool: s.id, tasks: c.portions.moves,
-		badFound: make(signal, 1), heads: heads{locks: map[*disks.Disk]*device.IOLock{}}}
+		outage: &s.damages.outage, badFound: make(signal, 1), heads: heads{locks: map[*disks.Disk]*device.IOLock{}}}
 	all.moved = func(kind uint8, bytes int) {
 		s.stats.cleaner.bytes.Add(int64(bytes))
 		if kind == streamCapacity {

@@ -13,9 +13,9 @@ import (
 // on both nodes, and so does an intact copy that turns up.
 //
 // If more is lost than a few bad places of a disk, the replica's old content may be worth more than
-// nothing, and the disk may come back. In that case, and as long as some nodes may not know lost
-// blocks, the resync copies everything else, keeps the live stream open, and waits until the blocks are
-// overwritten. Until then the replica is not in sync.
+// nothing, and the disk may come back. The same holds while a disk has an outage (lsfs.ErrOutage). In these cases, and
+// as long as some nodes may not know lost blocks, the resync copies everything else, keeps the live stream open, and
+// waits until the blocks can be read or are overwritten. Until then the replica is not in sync.
 
 // CarryLost lets resyncs copy lost blocks to other nodes. It is called once all nodes know them.
 func (n *Node) CarryLost() { n.carryLost.Store(true) }

@@ -43,7 +43,7 @@ func (m *machine) beginOutage(r *rand.Rand) (end func()) {
 	m.o.logf("node %d: %s refuses the reads of one MiB in %d", m.id, d.Path(), oneIn)
 	m.o.shaken.Store(true)
 	for at := int64(0); at < d.Size(); at += 1 << 20 {
-		if r.IntN(oneIn) == 0 {
+		if r.IntN(oneIn) == 0 || at == 0 { // without the first page the errors count as damage
 			d.FailRange(devicetest.Read, at, at+1<<20, syscall.EIO)
 		}
 	}

@@ -116,7 +116,7 @@ type Copy interface {
 	// PinAt pins the block at a place, as Pin does, if it has this fingerprint.
 	PinAt(block vol.BlockNo, fp *dedup.Fingerprint) (lsfs.BID, bool)
 	// GiveUp marks a damaged block that no other replica has: no write refers to it any more. again:
-	// the block can be read now, from an equal block, or it has changed.
+	// the block can be read now, from an equal block, or it has changed. lsfs.ErrOutage: not yet.
 	GiveUp(ctx context.Context, block vol.BlockNo, fp dedup.Fingerprint) (again bool, err error)
 }
 

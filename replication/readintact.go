@@ -12,7 +12,7 @@ import (
 )
 
 // readIntact reads the stored form of chosen blocks, and repairs damaged ones from another replica. If no replica has a
-// block, and lost allows it, the block becomes a lost one (Y8); else the error is a *badBlock.
+// block, no disk has an outage, and lost allows it, the block becomes a lost one (Y8); else the error is a *badBlock.
 func (m *mender) readIntact(ctx context.Context, c chunkSource, start vol.BlockNo, index []uint32, dst []dedup.Block,
 	buf []byte, lost func(bad *lsfs.CorruptError) bool) error {
 	r := intactRead{mender: m, source: c, start: start, lost: lost}
@@ -48,7 +48,7 @@ func (r *intactRead) read(ctx context.Context, index []uint32, dst []dedup.Block
 		var intact *unstored
 		if found && errors.As(err, &intact) {
 			dst[k] = intact.block
-		} else if !found || !r.lost(bad) {
+		} else if !found || errors.Is(err, lsfs.ErrOutage) || !r.lost(bad) {
 			return fmt.Errorf("%w: %w", &badBlock{bad.Block}, err)
 		} else {
 			dst[k] = dedup.LostBlock(bad.Fingerprint)

@@ -86,6 +86,8 @@ func (m *mender) repair(c chunkSource, bad *lsfs.CorruptError) error {
 	if bad.BID != 0 {
 		if again, failed := c.GiveUp(m.ctx, bad.Block, bad.Fingerprint); again && failed == nil {
 			return nil
+		} else if errors.Is(failed, lsfs.ErrOutage) {
+			return failed
 		}
 	}
 	return err

@@ -3,6 +3,7 @@ package replication
 import (
 	"bytes"
 	"errors"
+	"math/rand/v2"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -118,6 +119,41 @@ func TestExportOfBadStretch(t *testing.T) {
 	}
 	if n := refused.Load(); n == 0 || n > 2 {
 		t.Errorf("%d reads were refused", n)
+	}
+}
+
+// TestResyncInOutage (Y8): the disk of the only copy refuses all reads while the other node comes back. That node takes
+// no lost blocks and does not count, unless the outage lasts.
+func TestResyncInOutage(t *testing.T) {
+	for _, lasts := range []time.Duration{30 * time.Second, 2 * time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			const size = 1 << 20
+			b := newBench(t)
+			b.inVirtualTime()
+			disks, start, _ := b.onDisks(2)
+			a := start(1)
+			defer b.stopAll()
+			a.CarryLost()
+			b.create(size, 1)
+			eventually(t, "the owner serves", func() bool { return a.Volume(1) != nil && a.Volume(1).Serving() })
+			// A failed read counts if its buffer still has the right bytes from an earlier use. So the content is new,
+			// and no buffer has all of it.
+			want, got := pattern(rand.Uint64(), size), make([]byte, size)
+			a.write(t, 0, want[:size/2])
+			a.write(t, size/2, want[size/2:])
+			disks[1].FailRange(devicetest.Read, 0, disks[1].Size(), nil)
+			c := start(2)
+			time.Sleep(lasts)
+			long, r := time.Minute < lasts, b.record()
+			if r.Has(2) != long || strings.Contains(b.eventsOf(1), "blocks-lost") != long {
+				t.Errorf("after %v: in sync %v, events: %s", lasts, r.InSync, b.eventsOf(1))
+			}
+			disks[1].Heal()
+			b.inSync(1, 2)
+			if err := c.store.Volume(1).Read(t.Context(), 0, got); !long && (err != nil || !bytes.Equal(got, want)) {
+				t.Errorf("the second copy differs: %v", err)
+			}
+		})
 	}
 }
 
