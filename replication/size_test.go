@@ -74,6 +74,31 @@ func TestGrownHereAndNotThere(t *testing.T) {
 	}
 }
 
+// TestDeletedWhileWriteWaits (BOUNDED): a write waits on a replica that has not grown yet, and the volume is deleted.
+// The node gets back the write's part of its budget.
+func TestDeletedWhileWriteWaits(t *testing.T) {
+	t.Parallel()
+	b := newBench(t)
+	a, c := b.pair(4 << 20)
+	b.readRecords()
+	b.resize(8<<20, 1)
+	eventually(t, "the owner has grown it", func() bool { return a.Volume(1).SizeBytes() == 8<<20 })
+	a.Volume(1).Submit(&Request{Op: OpWrite, Off: 6 << 20, Len: blockSize, Data: pattern(1, blockSize),
+		Done: func(*Request) {}})
+	a.Kick()
+	v := c.Volume(1)
+	eventually(t, "the write waits", func() bool {
+		v.mu.Lock()
+		defer v.mu.Unlock()
+		return len(v.copy.blocked) == 1
+	})
+	b.amend(func(r *Record) { r.Deleted = true })
+	eventually(t, "the copy is deleted", func() bool { return c.store.Volume(1) == nil })
+	if used := c.works.used.Load(); used != 0 {
+		t.Errorf("%d bytes of the budget stay taken", used)
+	}
+}
+
 // TestGrownBeforeTakeOver (M3, Y1): an owner dies with a write to the new part of a volume, and the other node takes
 // over before it has applied the new size. It still takes that write off the old owner's copy.
 func TestGrownBeforeTakeOver(t *testing.T) {

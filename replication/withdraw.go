@@ -84,6 +84,7 @@ func (v *Volume) shut(err volumeError) {
 		v.owner.endActivation()
 	}
 	fail := v.demote("")
+	v.dropBlocked()
 	held := v.door.held
 	v.door.held = nil
 	v.publish()
