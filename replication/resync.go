@@ -456,7 +456,8 @@ func (s *resync) awaitLost(c Copy) error {
 		v.owner.givenUp.tellBlocked(fmt.Sprintf(
 			"volume %d: node %d cannot come in sync: no copy of blocks (of 4 KiB) can be read "+
 				"in %d places: %s; hosts get MEDIUM ERROR there. Overwrite them, and the resync goes on. It also "+
-				"goes on if the disk answers again: look at its cable first", v.id, s.peer, len(blocks), named(blocks)))
+				"goes on if the disk answers again: look at its cable first", v.id, s.peer,
+			len(blocks), named(blocks)))
 		s.turn.leave(q)
 		if !pause(s.ctx, lostAgain) {
 			return s.ctx.Err()
