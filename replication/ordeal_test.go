@@ -367,7 +367,10 @@ func (o *ordeal) awaitRest() {
 	if !o.within(10*time.Minute, rests) {
 		o.failf("without hosts the nodes still read and write %d bytes in a minute", o.traffic.Load())
 	}
-	silent := func(d disks.Info) bool { return d.State != disks.OK && d.State != disks.Drained && d.Stuck == "" }
+	silent := func(d disks.Info) bool {
+		paused := d.State == disks.Slow && o.outages // an idle disk keeps its mean
+		return d.State != disks.OK && d.State != disks.Drained && !paused && d.Stuck == ""
+	}
 	for _, p := range o.running() {
 		if !o.within(5*time.Minute, func() bool { return !slices.ContainsFunc(p.store.Devices(), silent) }) {
 			o.failf("node %d does not say why a disk stays: %+v", p.self, p.store.Devices())
