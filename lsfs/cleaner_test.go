@@ -132,14 +132,8 @@ func TestMetadataReadErrorsPass(t *testing.T) {
 	oneClient(t)
 	synctest.Test(t, func(t *testing.T) {
 		const blocks = 1000
-		r := newRig(t, 1, 24<<20)
-		r.cfg.ScrubInterval = -1
-		s := r.start()
+		r, s, v := atRest(t, blocks)
 		defer mustClose(t, s)
-		v, _ := poured(t, s, blocks)
-		if err := errors.Join(s.checkpoint(), s.checkpoint()); err != nil {
-			t.Fatal(err)
-		}
 		forgetPages(s)
 		disk := r.disks["disk0"]
 		core{s}.metadataAt(func(at format.Addr) {
@@ -314,7 +308,8 @@ func TestSlowGain(t *testing.T) {
 	t.Parallel()
 	s := newRig(t, 1, 16<<20).start()
 	g := &slowGain{cleanStore: core{s}, spare: 1000}
-	c := cleaner{store: g, mover: mover{moving: &moving{segs: s.segs}}, victims: victims{store: core{s}, segs: s.segs}}
+	c := cleaner{store: g, mover: mover{moving: &moving{segs: s.segs, outage: &outage{}}},
+		victims: victims{store: core{s}, segs: s.segs}}
 	for i := range 2 * roundsMax {
 		if !c.step() || g.full {
 			t.Fatalf("full after %d checkpoints", i+1)

@@ -140,6 +140,19 @@ func TestRefetchInVain(t *testing.T) {
 	})
 }
 
+// atRest starts a store without scrubs. Its volume has so many blocks, and both roots have them.
+func atRest(t *testing.T, blocks int) (*rig, *Store, *Volume) {
+	t.Helper()
+	r := newRig(t, 1, 24<<20)
+	r.cfg.ScrubInterval = -1
+	s := r.start()
+	v, _ := poured(t, s, blocks)
+	if err := errors.Join(s.checkpoint(), s.checkpoint()); err != nil {
+		t.Fatal(err)
+	}
+	return r, s, v
+}
+
 // drainToNew adds a disk, and begins to drain the first one.
 func (r *rig) drainToNew(t *testing.T, s *Store) {
 	t.Helper()
@@ -157,14 +170,8 @@ func TestRefetchForDrain(t *testing.T) {
 	oneClient(t)
 	synctest.Test(t, func(t *testing.T) {
 		const blocks = 1000
-		r := newRig(t, 1, 24<<20)
-		r.cfg.ScrubInterval = -1
-		s := r.start()
+		r, s, v := atRest(t, blocks)
 		defer mustClose(t, s)
-		v, _ := poured(t, s, blocks)
-		if err := errors.Join(s.checkpoint(), s.checkpoint()); err != nil {
-			t.Fatal(err)
-		}
 		refuse := func(from format.Addr, pages int64) {
 			_, off := s.segs.Locate(from &^ (format.PageSize - 1))
 			r.disks["disk0"].FailRange(devicetest.Read, off, off+pages*format.PageSize, nil)
@@ -196,14 +203,8 @@ func TestRefetchOfLostPage(t *testing.T) {
 	oneClient(t)
 	synctest.Test(t, func(t *testing.T) {
 		const blocks = 1000
-		r := newRig(t, 1, 24<<20)
-		r.cfg.ScrubInterval = -1
-		s := r.start()
+		r, s, v := atRest(t, blocks)
 		defer mustClose(t, s)
-		v, _ := poured(t, s, blocks)
-		if err := errors.Join(s.checkpoint(), s.checkpoint()); err != nil {
-			t.Fatal(err)
-		}
 		forgetPages(s)
 		r.spoilPage(s, v.mapTree.Top)
 		r.drainToNew(t, s)
