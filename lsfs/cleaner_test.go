@@ -87,40 +87,27 @@ func TestOutageOfDisk(t *testing.T) {
 			r.cfg.ScrubInterval = -1
 			s := r.start()
 			defer mustClose(t, s)
-			numbers := make([]uint64, s.Room().Usable*8/10/dedup.BlockSize) // of the blocks' contents
-			for i := range numbers {
-				numbers[i] = uint64(i)
-			}
-			v, c := poured(t, s, len(numbers))
+			w := newRewriter(t, s, rng, int(s.Room().Usable*8/10/dedup.BlockSize))
 			var asked atomic.Bool
 			s.setBlockDonor(func(context.Context, dedup.Fingerprint, []Place) (dedup.Block, error) {
 				asked.Store(true)
 				return dedup.Block{}, ErrNotFound
 			})
-			overwriteAll := func() (err error) {
-				for i := 0; i < len(numbers) && err == nil; i++ {
-					block, number := rng.IntN(len(numbers)), rng.Uint64()
-					if err = c.do(c.write(1, v.Meta().Durable.Seq+1, vol.BlockNo(block), noise(number))); err == nil {
-						numbers[block] = number
-					}
-				}
-				return err
-			}
 			disk, end := r.disks["disk0"], time.Now().Add(lasts)
 			disk.FailRange(devicetest.Read, 0, disk.Size(), nil)
-			if err := overwriteAll(); !errors.Is(err, ErrNoSpace) {
+			if err := w.many(); !errors.Is(err, ErrNoSpace) {
 				t.Fatalf("in the outage: %v", err)
 			}
 			time.Sleep(time.Until(end))
 			disk.Heal()
 			time.Sleep(lasts/8 + time.Second)
-			if err := overwriteAll(); err != nil {
+			if err := w.many(); err != nil {
 				t.Errorf("after an outage of %v: %v", lasts, err)
 			}
 			if asked.Load() != (outageGrace < lasts) {
 				t.Errorf("in an outage of %v the other node was asked: %v", lasts, asked.Load())
 			}
-			mustHold(t, v, 0, len(numbers), func(block uint64) []byte { return noise(numbers[block]) })
+			w.mustHold(t)
 			mustCheck(t, s)
 		})
 	}
@@ -135,11 +122,9 @@ func TestMetadataReadErrorsPass(t *testing.T) {
 		r, s, v := atRest(t, blocks)
 		defer mustClose(t, s)
 		forgetPages(s)
-		disk := r.disks["disk0"]
 		core{s}.metadataAt(func(at format.Addr) {
 			if at != 0 {
-				_, off := s.segs.Locate(at)
-				disk.FailRange(devicetest.Read, off, off+format.PageSize, nil)
+				r.refusePages(s, at, 1)
 			}
 		})
 		r.drainToNew(t, s)
@@ -147,13 +132,9 @@ func TestMetadataReadErrorsPass(t *testing.T) {
 		if badSegments(s) == 0 {
 			t.Fatal("the cleaner has met no error")
 		}
-		disk.Heal()
+		r.disks["disk0"].Heal()
 		time.Sleep(2 * unreadAgain)
-		if d := deviceAt(t, s, "disk0"); d.State != disks.Drained {
-			t.Errorf("%+v", d)
-		}
-		mustHold(t, v, 0, blocks, noise)
-		mustCheck(t, s)
+		mustBeDrained(t, s, v, blocks)
 	})
 }
 

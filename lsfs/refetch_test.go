@@ -3,6 +3,7 @@ package lsfs
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -164,6 +165,16 @@ func (r *rig) drainToNew(t *testing.T, s *Store) {
 	}
 }
 
+// mustBeDrained checks that the drain of drainToNew has ended, and that the volume of atRest is whole.
+func mustBeDrained(t *testing.T, s *Store, v *Volume, blocks int) {
+	t.Helper()
+	if d := deviceAt(t, s, "disk0"); d.State != disks.Drained || d.Stuck != "" {
+		t.Errorf("the drain has not ended: %+v", d)
+	}
+	mustHold(t, v, 0, blocks, noise)
+	mustCheck(t, s)
+}
+
 // TestRefetchForDrain: a disk with a bad sector, a bad stretch and a segment of metadata that the cleaner cannot read
 // is drained. The drain says that it waits while the other node is away, and ends by itself when that is back.
 func TestRefetchForDrain(t *testing.T) {
@@ -172,16 +183,12 @@ func TestRefetchForDrain(t *testing.T) {
 		const blocks = 1000
 		r, s, v := atRest(t, blocks)
 		defer mustClose(t, s)
-		refuse := func(from format.Addr, pages int64) {
-			_, off := s.segs.Locate(from &^ (format.PageSize - 1))
-			r.disks["disk0"].FailRange(devicetest.Read, off, off+pages*format.PageSize, nil)
-		}
-		refuse(addrOf(t, s, 100), 1)
-		refuse(format.MakeAddr(addrOf(t, s, 500).Segment(), 0), unreadableMost+1)
+		r.refusePages(s, addrOf(t, s, 100), 1)
+		r.refusePages(s, format.MakeAddr(addrOf(t, s, 500).Segment(), 0), unreadableMost+1)
 		s.mu.RLock()
 		metadata := s.pg.Entry(v.mapTree.Top).Addr.Segment()
 		s.mu.RUnlock()
-		refuse(format.MakeAddr(metadata, 0), int64(s.segs.Bytes/format.PageSize))
+		r.refusePages(s, format.MakeAddr(metadata, 0), int64(s.segs.Bytes/format.PageSize))
 		r.drainToNew(t, s)
 		time.Sleep(time.Hour)
 		if d := deviceAt(t, s, "disk0"); d.State != disks.Draining || d.Stuck == "" {
@@ -189,11 +196,7 @@ func TestRefetchForDrain(t *testing.T) {
 		}
 		s.setBlockDonor(pouredByPlace)
 		time.Sleep(3 * refetchLate)
-		if d := deviceAt(t, s, "disk0"); d.State != disks.Drained || d.Stuck != "" {
-			t.Errorf("with the other node: %+v", d)
-		}
-		mustHold(t, v, 0, blocks, noise)
-		mustCheck(t, s)
+		mustBeDrained(t, s, v, blocks)
 	})
 }
 
@@ -221,11 +224,7 @@ func TestRefetchOfLostPage(t *testing.T) {
 		}
 		r.spoilPage(s, v.mapTree.Top) // flips the bits back
 		time.Sleep(refetchAgain + 3*refetchLate)
-		if d := deviceAt(t, s, "disk0"); d.State != disks.Drained {
-			t.Errorf("%+v", d)
-		}
-		mustHold(t, v, 0, blocks, noise)
-		mustCheck(t, s)
+		mustBeDrained(t, s, v, blocks)
 	})
 }
 
@@ -381,6 +380,48 @@ func TestRefetchAfterNoRoom(t *testing.T) {
 	})
 }
 
+// rewriter overwrites random blocks of a poured volume, and knows their content also after refused writes.
+type rewriter struct {
+	v       *Volume
+	c       *client
+	rng     *rand.Rand
+	numbers []uint64 // of the blocks' contents
+}
+
+func newRewriter(t *testing.T, s *Store, rng *rand.Rand, blocks int) *rewriter {
+	t.Helper()
+	w := &rewriter{rng: rng, numbers: make([]uint64, blocks)}
+	for i := range w.numbers {
+		w.numbers[i] = uint64(i)
+	}
+	w.v, w.c = poured(t, s, blocks)
+	return w
+}
+
+func (w *rewriter) content(block uint64) []byte { return noise(w.numbers[block]) }
+
+func (w *rewriter) one() error {
+	block, number := w.rng.IntN(len(w.numbers)), w.rng.Uint64()
+	err := w.c.do(w.c.write(1, w.v.Meta().Durable.Seq+1, vol.BlockNo(block), noise(number)))
+	if err == nil {
+		w.numbers[block] = number
+	}
+	return err
+}
+
+// many writes as many blocks as the volume has, up to the first error.
+func (w *rewriter) many() (err error) {
+	for i := 0; i < len(w.numbers) && err == nil; i++ {
+		err = w.one()
+	}
+	return err
+}
+
+func (w *rewriter) mustHold(t *testing.T) {
+	t.Helper()
+	mustHold(t, w.v, 0, len(w.numbers), w.content)
+}
+
 // TestRefetchEndsShortage: a disk has damage all over, and the other node is away. The cleaner uses up all room for
 // moves out of segments that it cannot free. Soon after the other node is back, the pool has its room again.
 func TestRefetchEndsShortage(t *testing.T) {
@@ -393,43 +434,27 @@ func TestRefetchEndsShortage(t *testing.T) {
 			r.cfg.ScrubInterval, r.cfg.Event = -1, told.hear
 			s := r.start()
 			defer mustClose(t, s)
-			numbers := make([]uint64, s.Room().Usable*9/10/dedup.BlockSize) // of the blocks' contents
-			for i := range numbers {
-				numbers[i] = uint64(i)
-			}
-			content := func(block uint64) []byte { return noise(numbers[block]) }
-			v, c := poured(t, s, len(numbers))
-			overwrite := func() error {
-				block, number := rng.IntN(len(numbers)), rng.Uint64()
-				err := c.do(c.write(1, v.Meta().Durable.Seq+1, vol.BlockNo(block), noise(number)))
-				if err == nil {
-					numbers[block] = number
-				}
-				return err
-			}
+			w := newRewriter(t, s, rng, int(s.Room().Usable*9/10/dedup.BlockSize))
 			for range 2 {
 				rotSome(s, r, rng, 40)
 			}
-			var err error
-			for i := 0; i < len(numbers) && err == nil; i++ {
-				err = overwrite()
-			}
+			err := w.many()
 			synctest.Wait()
 			if events := told.of("no-space"); !errors.Is(err, ErrNoSpace) || len(events) == 0 ||
 				!strings.Contains(events[0], "Damaged blocks") || !strings.Contains(events[0], "scrub start") {
 				t.Fatalf("without the other node: %v, %q", err, events)
 			}
 			time.Sleep(5 * refetchLate)
-			s.setBlockDonor(byPlaceOnly(func(_ vol.ID, block uint64) []byte { return content(block) }))
+			s.setBlockDonor(byPlaceOnly(func(_ vol.ID, block uint64) []byte { return w.content(block) }))
 			time.Sleep(3 * refetchLate)
 			if n := s.rooms().cleaner.badSegments(); n > 0 {
 				t.Errorf("%d segments are still bad", n)
 			}
-			if err := overwrite(); err != nil {
+			if err := w.one(); err != nil {
 				t.Fatalf("with the other node: %v", err)
 			}
 			mustScrub(t, s)
-			mustHold(t, v, 0, len(numbers), content)
+			w.mustHold(t)
 			mustCheck(t, s)
 		})
 	})
