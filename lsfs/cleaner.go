@@ -135,7 +135,7 @@ func (c *cleaner) may() bool {
 // step does the most urgent work for free space: it cleans the best segment, or has a checkpoint taken that frees
 // cleaned ones. It says whether to go on.
 func (c *cleaner) step() bool {
-	c.unread.retry(c.segs, c.outage.ends()) // not at a tick: busy hosts may leave the cleaner no time for those
+	c.unread.retry(c.segs, c.outage.ends()) // in each step: beside busy hosts the cleaner may reach no tick
 	l := c.store.levels()
 	if !l.short() || c.stall.over(l.ops, c.segs.Data(), int64(c.segs.Bytes)) {
 		c.stall.begin(l.ops)

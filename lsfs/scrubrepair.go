@@ -132,8 +132,8 @@ func (k *scrubRepairs) settle(ctx context.Context) error {
 	return err
 }
 
-// retryDisplaced looks for intact copies of lost blocks whose noted places were overwritten or deleted. If snapshots or
-// clones still have such blocks, that takes a walk of the maps. It notes the places of those that stay lost.
+// retryDisplaced looks for intact copies of lost blocks whose noted places were overwritten or deleted. It walks the
+// maps if a snapshot or a clone still has such a block. A block that stays lost is noted at its new place.
 func (k *scrubRepairs) retryDisplaced(ctx context.Context) {
 	job := placeRepairs{blocks: identitySet{}, throttle: k.rest, damaged: func(l *suspect) bool { return l.e.Lost() }}
 	for _, b := range k.lost.takeDisplaced() {
