@@ -178,13 +178,13 @@ func (s *state) release(leaf uint32) {
 	}
 }
 
-// detach takes a leaf of v out of its family, and gives it references of its own. From then on no change of the leaf
-// splits a run. A split adds a reference to the old identity, which is impossible if that is unreadable.
-func (s *state) detach(v *Volume, leaf uint32) {
+// detach takes the leaf of block i of v out of its family, and gives it references of its own. From then on no change
+// of the leaf splits a run. A split adds a reference to the old identity, which is impossible if that is unreadable.
+func (s *state) detach(v *Volume, i uint64, leaf uint32) {
 	if s.gaps.tolerant {
 		s.leak() // words may become unknown blocks
 	}
-	s.referAll(v, leaf)
+	s.referAll(v, i, leaf)
 	s.release(leaf)
 	s.pg.Leave(leaf)
 }

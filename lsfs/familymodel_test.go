@@ -152,7 +152,21 @@ func (x *clan) batch() {
 		ops = append(ops, x.op(x.pick(x.vols)))
 	}
 	x.forget()
+	for i := 0; x.mixed && i < len(ops); i++ {
+		if ops[i].Kind == OpSnapshot {
+			x.must(together(x.s, ops[:i]))
+			x.allowSnapshot(ops[i].Volume)
+			ops, i = ops[i:], 0
+		}
+	}
 	x.must(together(x.s, ops))
+}
+
+// allowSnapshot lets a volume have a snapshot with unknown blocks. The first release made such snapshots.
+func (x *clan) allowSnapshot(id vol.ID) {
+	x.s.mu.Lock()
+	defer x.s.mu.Unlock()
+	x.s.volumes[id].forgotten = nil
 }
 
 // forget mostly takes all pages out of RAM. Otherwise the log grows for the next start.

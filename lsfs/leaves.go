@@ -37,7 +37,7 @@ func (s *state) unshare(v *Volume, start, end uint64, fill bool) {
 		case whole:
 			s.disown(leaf)
 		case s.detachable(leaf) && s.holdIdentities(v, leaf):
-			s.detach(v, leaf)
+			s.detach(v, at, leaf)
 		}
 	}
 }
@@ -56,7 +56,7 @@ func (s *state) forgetLeaf(v *Volume, i uint64, leaf uint32) {
 	v.addMapped(i, int64(n))
 	s.pg.PutLeaf(&v.mapTree, i, own)
 	s.leaveLeaf(v, i, leaf)
-	v.forgot()
+	v.forgot(i)
 }
 
 // copyLeaf replaces a shared leaf in the map of v by a copy. The copy joins the family of the leaf, or else adds a
@@ -66,18 +66,18 @@ func (s *state) copyLeaf(v *Volume, i uint64, leaf uint32) {
 	if s.joinable(leaf) || s.pg.FamiliesAllowed() && !s.holdIdentities(v, own) {
 		s.pg.Join(leaf, own)
 	} else {
-		s.referAll(v, own)
+		s.referAll(v, i, own)
 	}
 	s.pg.PutLeaf(&v.mapTree, i, own)
 }
 
-// referAll adds a reference to the identity of each word in a leaf of v.
-func (s *state) referAll(v *Volume, leaf uint32) {
+// referAll adds a reference to the identity of each word in the leaf of block i of v.
+func (s *state) referAll(v *Volume, i uint64, leaf uint32) {
 	data, entries := s.pg.Data(leaf), neighbours{s: s}
 	for k := range format.WordsPerPage {
 		if w := format.Word(data, k); w != 0 && entries.addRef(BID(w)) == unknownBlock {
 			format.PutWord(s.pg.Touch(leaf), k, uint64(unknownBlock))
-			v.forgot()
+			v.forgot(i)
 		}
 	}
 }

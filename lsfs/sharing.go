@@ -2,6 +2,7 @@ package lsfs
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/twinsan/twinsan/lsfs/format"
 	"github.com/twinsan/twinsan/vol"
@@ -79,6 +80,9 @@ func (s *state) beginSnapshot(id, of vol.ID, blocks uint64, base *Volume) *Snaps
 		c.versions = s.pg.ShareMain(base.versions, annexChunk)
 		c.setMapped(base.mapped, 0)
 		c.floor = base.floor
+		if base.mixed() {
+			c.forgotten = slices.Clone(base.forgotten)
+		}
 		c.tailEnd = max(blocks, base.size.Load(), base.tailEnd)
 	}
 	s.snapshots[id] = n

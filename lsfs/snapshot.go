@@ -198,8 +198,12 @@ func (s *Store) ForgeSnapshot(ctx context.Context, id, of, base vol.ID, blocks u
 }
 
 // SealSnapshot turns a forged snapshot into a normal one, taken at point. It is durable on return. A second call
-// changes nothing. The error is ErrNoVolume if the snapshot is not being forged.
+// changes nothing. The error is ErrNoVolume if the snapshot is not being forged, and a *CorruptError while it has
+// forgotten chunks.
 func (s *Store) SealSnapshot(ctx context.Context, id vol.ID, point vol.OpID) error {
+	if _, err := s.Forgotten(ctx, id); err != nil { // drops the notes of chunks that were brought again
+		return err
+	}
 	return s.do(ctx, &task{kind: taskSeal, volume: id, point: point})
 }
 

@@ -1,6 +1,7 @@
 package lsfs
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/twinsan/twinsan/lsfs/format"
@@ -22,7 +23,7 @@ func (s *Store) stageSnapshot(v *Volume, op *Op) error {
 	if s.snapshots[op.Snapshot] != nil {
 		return nil
 	}
-	return s.roomForSnapshot(v, 2*SnapshotsMax)
+	return cmp.Or(v.allKnown(), s.roomForSnapshot(v, 2*SnapshotsMax))
 }
 
 // putSize encodes the record that follows a rollback: the new size of the volume. So no replica ever shows the size of
@@ -81,6 +82,9 @@ func (s *Store) snapshotRecord(t *task, v *Volume, buf []byte) ([]byte, error) {
 			return none()
 		case !v.forging:
 			return buf, nil
+		}
+		if err := v.allKnown(); err != nil {
+			return nil, fmt.Errorf("seal snapshot %d: %w", t.volume, err)
 		}
 		return format.AppendVolume(buf, format.RecordSeal, uint64(t.volume), uint64(t.point.Epoch),
 			uint64(t.point.Seq)), nil

@@ -63,18 +63,6 @@ func (s *state) endReplacing() (leaves int) {
 	return leaves
 }
 
-// mixed reports whether the copy or snapshot is still being filled, so that its content is not complete. The caller
-// has the lock.
-func (v *Volume) mixed() bool { return v.meta.Inconsistent || v.forging }
-
-// forgot records that nothing is known any more about some blocks of the copy. The resync that is filling the copy
-// then has to compare all of it. The caller has the lock.
-func (v *Volume) forgot() {
-	if v.meta.Inconsistent {
-		v.meta.SyncFrom = vol.OpID{}
-	}
-}
-
 // wordsFrom returns how many words in the leaf of block i belong to blocks that the volume has.
 func (v *Volume) wordsFrom(i uint64) int {
 	first, end := i&^(format.WordsPerPage-1), max(v.size.Load(), v.tailEnd)

@@ -65,6 +65,8 @@ type Volume struct {
 	forging  bool    // bare, and not a snapshot yet
 	stale    bool    // forging since before the store was opened: it will be deleted
 
+	forgotten vol.Chunks // whole leaves that may have unknown blocks; it matters only while the volume is mixed
+
 	streams streams
 
 	built vol.Seq // last sequence in a commit; belongs to the committing role

@@ -20,6 +20,8 @@ func (n *Node) serveCall(l *link.Link, h wire.Header, meta, data []byte) error {
 		return n.takeSpots(l, h, meta)
 	case wire.Filled:
 		return n.takeFilled(l, h, meta, data)
+	case wire.Forgotten:
+		return n.takeForgotten(l, h, meta)
 	case wire.TellState:
 		return n.serveTellState(l, h, meta)
 	}

@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -168,7 +169,10 @@ func (f *filling) compareAll() error {
 	})
 }
 
-var errUnread = errors.New("metadata of the replica cannot be read: all of it is compared")
+var (
+	errUnread    = errors.New("metadata of the replica cannot be read: all of it is compared")
+	errForgotten = errors.New("metadata of the replica cannot be read: some chunks are copied again")
+)
 
 // end marks the replica as consistent again. After M3 it also takes over the owner's position.
 func (f *filling) end(meta []byte) error {
@@ -184,6 +188,9 @@ func (f *filling) end(meta []byte) error {
 		m := c.Meta()
 		if full && m.SyncFrom != f.from {
 			return errUnread // the stream met metadata that nobody had compared
+		}
+		if chunks, err := f.pool.Forgotten(f.ctx, f.id); err != nil || len(chunks) > 0 {
+			return cmp.Or(err, errForgotten)
 		}
 		m.Inconsistent, m.SyncFrom = false, vol.OpID{}
 		if !full {

@@ -193,6 +193,19 @@ func (f *forgery) begin(base vol.ID) error {
 	return err
 }
 
+// copyChunks copies chunks of the snapshot, and then those that the replica has forgotten meanwhile (Y18).
+func (f *forgery) copyChunks(chunks vol.Chunks) error {
+	copyChunk := func(chunk uint32) error { return f.s.copySnapshotChunk(f.x, chunk, f.live) }
+	if err := f.s.eachChunk(chunks, copyChunk); err != nil {
+		return err
+	}
+	again, err := f.s.forgotten(f.x.ID(), f.x.Blocks())
+	if err != nil {
+		return err
+	}
+	return f.s.eachChunk(again, copyChunk)
+}
+
 // fill makes the snapshot that is being forged equal to ours, and seals it (Y7).
 func (f *forgery) fill(d *difference) error {
 	s, x := f.s, f.x
@@ -206,7 +219,7 @@ func (f *forgery) fill(d *difference) error {
 		err = s.sendScattered(from, x.Blocks(), chunks, new(uint32))
 	}
 	if err == nil {
-		err = s.eachChunk(chunks, func(chunk uint32) error { return s.copySnapshotChunk(x, chunk, f.live) })
+		err = f.copyChunks(chunks)
 	}
 	if bad, ok := errors.AsType[*badBlock](err); ok {
 		return fmt.Errorf("block %d of snapshot %d cannot be read on any node, delete the snapshot: %w", bad.block,

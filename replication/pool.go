@@ -41,6 +41,9 @@ type Pool interface {
 	CreateCopy(ctx context.Context, id vol.ID, blocks uint64, replica ReplicaID) (Copy, error)
 	DeleteCopy(ctx context.Context, id vol.ID) error
 	Copies() []vol.ID
+	// Forgotten returns the chunks that a mixed copy, or a snapshot that is being forged, needs once more: a write
+	// could not read their metadata. It may do I/O.
+	Forgotten(ctx context.Context, id vol.ID) (vol.Chunks, error)
 
 	SnapshotPool
 }

@@ -151,6 +151,9 @@ func (s *resync) whole() error {
 	if err := s.transfer(c, from.Seq, d, theirs); err != nil {
 		return err
 	}
+	if err := s.copyForgotten(c); err != nil {
+		return err
+	}
 	if err := s.awaitLost(c); err != nil {
 		return err
 	}

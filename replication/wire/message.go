@@ -91,6 +91,9 @@ const (
 	// Digests, of all these chunks afterwards; its data part lists the cloned ones, as in the reply to Changed. Only in
 	// clusters of feature level 18 and up.
 	Reclone Method = 30
+	// Forgotten asks which chunks the replica needs once more (Y18). Meta: the id of a volume or of a snapshot that is
+	// being forged, u64. Reply: as for Changed. The header names no volume, as for Spots.
+	Forgotten Method = 31
 )
 
 // Status of a Reply, in the frame's Flags.

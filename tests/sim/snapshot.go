@@ -165,6 +165,9 @@ func (s *store) SealSnapshot(ctx context.Context, id vol.ID, point vol.OpID) err
 	})
 }
 
+// Forgotten names no chunks: the model has no metadata that could be unreadable.
+func (s *store) Forgotten(context.Context, vol.ID) (vol.Chunks, error) { return nil, nil }
+
 // ChangedRanges ends early, so that callers have to go on.
 func (s *store) ChangedRanges(_ context.Context, from, to vol.ID, start vol.BlockNo,
 	dst []lsfs.Extent) ([]lsfs.Extent, vol.BlockNo, error) {
