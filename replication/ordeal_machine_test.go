@@ -382,6 +382,16 @@ func (m *machine) sweep() {
 	}
 }
 
+// squeeze keeps taking pages of metadata out of the node's RAM.
+func (m *machine) squeeze() {
+	r := m.o.random(400 + uint64(m.id))
+	for apart, oneIn := 10*time.Millisecond<<r.IntN(6), 1<<r.IntN(3); m.o.sleep(r, apart); {
+		if p := m.process(); p != nil {
+			p.use(func() { p.store.Squeeze(r, oneIn) })
+		}
+	}
+}
+
 // tellEnded is the watcher of a node (L5).
 func (o *ordeal) tellEnded(id NodeID) {
 	o.bench.mu.Lock()

@@ -57,6 +57,7 @@ type ordealPlan struct {
 	caches   bool // nodes have a flash cache
 	upgrades bool // the cluster begins with the features of the first release
 	outages  bool // disks answer late, or refuse reads, for some seconds
+	cramped  bool // pages of metadata do not stay in RAM
 	hosts    int
 	lead     uint64        // bytes of holes in each volume before the part that hosts use
 	trip     time.Duration // of the links
@@ -123,6 +124,7 @@ func newOrdeal(t *testing.T, seed uint64) *ordeal {
 	if !o.reserves && seed%3 == 0 {
 		o.lead = 1<<30 - 2<<20 // the used part spans two pages above the leaves of the map
 	}
+	o.cramped = seed%2 == 0
 	if o.outages = *ordealOutages; o.outages {
 		o.rot, o.alone = false, false
 	}
@@ -297,6 +299,9 @@ func (o *ordeal) play() {
 		o.machines[id].start()
 		o.work.Go(o.machines[id].supervise)
 		o.work.Go(o.machines[id].sweep)
+		if o.cramped {
+			o.work.Go(o.machines[id].squeeze)
+		}
 	}
 	if !o.within(time.Minute, o.healthy) {
 		o.failf("a new cluster does not come in sync")
