@@ -38,6 +38,12 @@ func (d *damages) report(e *CorruptError) error {
 	return e
 }
 
+// mayPass probes the disk of a segment that could not be read, and returns true during the grace of an outage.
+func (d *damages) mayPass(segment uint32) bool {
+	d.outage.suspect(d.segs.DiskOf(segment))
+	return d.outage.mayPass()
+}
+
 // suspects are blocks that were found damaged while the index is being filled. They are removed from the index after
 // each step, because filling may put them back.
 type suspects struct {

@@ -74,18 +74,15 @@ func (v *Volume) PinAt(no vol.BlockNo, fp *dedup.Fingerprint) (pinned BID, ok bo
 func (v *Volume) GiveUp(ctx context.Context, no vol.BlockNo, fp dedup.Fingerprint) (again bool, err error) {
 	s := v.s
 	l, err := v.locate(no, nil)
-	if err == nil && (l.bid == 0 || l.e.Fingerprint != fp) {
-		return true, nil
-	}
-	segment := l.e.Addr.Segment()
-	if damage, ok := errors.AsType[*CorruptError](err); ok {
-		segment = damage.Segment
-	}
-	if s.damages.outage.suspect(s.segs.DiskOf(segment)); s.damages.outage.mayPass() {
+	switch page, isDamage := errors.AsType[*CorruptError](err); {
+	case isDamage && s.damages.mayPass(page.Segment):
 		return false, ErrOutage
-	}
-	if err != nil {
+	case err != nil:
 		return false, err
+	case l.bid == 0 || l.e.Fingerprint != fp:
+		return true, nil
+	case s.damages.mayPass(l.e.Addr.Segment()):
+		return false, ErrOutage
 	}
 	if err := (core{s}).markDamaged(&l); err != nil {
 		return false, err
