@@ -2,9 +2,11 @@ package lsfs
 
 import (
 	"sync"
+	"sync/atomic"
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/disks"
+	"github.com/twinsan/twinsan/lsfs/format"
 )
 
 // damages takes reports of damaged blocks and pages. It counts them, tells people, keeps new writes from referring to
@@ -16,7 +18,8 @@ type damages struct {
 	segs     *disks.Segments
 	suspects suspects
 	outage   outage
-	found    signal // to the goroutine that writes checkpoints
+	refused  atomic.Pointer[format.Addr] // the last page of metadata or of the log that a disk has refused
+	found    signal                      // to the goroutine that writes checkpoints
 }
 
 // noDevice stands for the device in an error about metadata that names a place which does not exist.
@@ -28,6 +31,9 @@ func (d *damages) report(e *CorruptError) error {
 	d.stats.damage.checksums.Add(1)
 	if e.Device != noDevice {
 		d.segs.CountDamage(e.Segment)
+	}
+	if e.BID == 0 && e.Refused() {
+		d.refused.Store(new(format.MakeAddr(e.Segment, e.Offset)))
 	}
 	if e.BID != 0 {
 		d.suspects.add(e.BID.slot(), e.Fingerprint)

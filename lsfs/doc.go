@@ -47,7 +47,8 @@
 //	leaves.go sharing.go shed.go shedscan.go changed.go  maps that share pages: making, freeing and comparing them
 //	family.go, familyscan.go     copies of a leaf that share its references
 //	gaps.go unreadable.go correct.go  going on without unreadable metadata; correcting counters
-//	outage.go                    a disk that refuses all reads for a while
+//	forgotten.go                 blocks that a mixed copy has to get again
+//	outage.go startoutage.go     a disk that refuses reads for a while
 //	queue.go committer.go        queued operations and tasks, and the role that commits them
 //	gather.go take.go            how long a commit waits for more operations; which ones share it
 //	batch.go commit.go task.go movetask.go snapshotrecord.go  how they become a commit

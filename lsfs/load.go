@@ -62,6 +62,9 @@ func (s *loader) recoverWithout(first error) error {
 		} else if err != nil {
 			break
 		}
+		if err := s.errorsLast(); err != nil {
+			return err
+		}
 		s.missed = true
 		text := "a scrub frees the space of that part"
 		if way > all {

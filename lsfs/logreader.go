@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/lsfs/disks"
 	"github.com/twinsan/twinsan/lsfs/format"
 )
@@ -17,6 +16,7 @@ type logReader struct {
 	off, n  uint32   // the part of the segment that buf holds
 	ahead   uint32   // least number of bytes to read at a time; 0: readAhead
 	early   logAhead // segments that were read before they were needed
+	skipped bool     // an unreadable page was taken for zeros
 }
 
 const (
@@ -55,7 +55,7 @@ func (r *logReader) load(segment, off, n, ahead uint32) ([]byte, error) {
 		}
 		r.n = 0
 		err := d.ReadAt(r.buf[have:want], at+int64(have))
-		if err != nil && (errors.Is(err, disks.ErrLost) || r.ahead != 0 || !r.readPages(d, r.buf[:want], at)) {
+		if err != nil && (errors.Is(err, disks.ErrLost) || r.ahead != 0 || !r.readPages(r.buf[:want], segment, from)) {
 			return nil, fmt.Errorf("read the log: %w", err)
 		}
 		r.segment, r.off, r.n = segment, from, want
@@ -66,9 +66,12 @@ func (r *logReader) load(segment, off, n, ahead uint32) ([]byte, error) {
 // readPages reads a range around its unreadable pages, which count as damage: the power may have failed while the
 // device wrote such a page, and mostly it holds nothing that matters. readPages returns false if so much is unreadable
 // that the device itself may have failed.
-func (r *logReader) readPages(d device.Device, p []byte, at int64) (ok bool) {
+func (r *logReader) readPages(p []byte, segment, from uint32) (ok bool) {
 	readable := len(p)
-	readByPage(d, p, at, func(at int64, err error) bool {
+	d, first := r.disk.segs.Locate(format.MakeAddr(segment, from))
+	readByPage(d, p, first, func(at int64, err error) bool {
+		r.skipped = true
+		r.disk.damages.refused.Store(new(format.MakeAddr(segment, from+uint32(at-first))))
 		r.disk.damages.news.Warn("a page of the log cannot be read", "device", d.Path(), "offset", at, "err", err)
 		readable -= format.PageSize
 		return true

@@ -38,10 +38,15 @@ func (o *outage) suspect(d *disks.Disk) {
 // refusesAll reads the first page of a disk, which is far from all segments. A disk that has left the pool or was given
 // up has no outage.
 func refusesAll(d device.Device) bool {
+	err := readOnePage(d, 0)
+	return err != nil && !errors.Is(err, device.ErrClosed) && !errors.Is(err, disks.ErrLost)
+}
+
+// readOnePage reads a page only to see whether the disk answers.
+func readOnePage(d device.Device, off int64) error {
 	page := device.AlignedBuffer(format.PageSize)
 	defer device.FreeAligned(page)
-	err := d.ReadAt(page, 0)
-	return err != nil && !errors.Is(err, device.ErrClosed) && !errors.Is(err, disks.ErrLost)
+	return d.ReadAt(page, off)
 }
 
 // mayPass returns true during the grace of an outage.

@@ -23,6 +23,7 @@ type loader struct {
 	stats     *counters
 	commitMax int64  // bytes of the largest commit
 	version   uint32 // of the roots that the configuration asks for
+	lastTry   bool   // see loadTries
 
 	missed  bool          // some metadata was skipped to recover the state
 	loaded  bool          // all pages, see preload
@@ -353,7 +354,10 @@ func (s *loader) endOfLog(r *logReader, pos format.Position) error {
 			return err
 		}
 	}
-	return search(pos.Next, 0, false)
+	if err := search(pos.Next, 0, false); err != nil || !r.skipped {
+		return err
+	}
+	return s.errorsLast()
 }
 
 // voidTorn erases the header of a commit that this start left out because it was torn. Otherwise the commit could look

@@ -69,8 +69,8 @@ type recovery interface {
 	begin(s *Store) error
 }
 
-// load opens a pool and brings its state to the end of the log. It writes nothing, and starts no background work.
-func load(ctx context.Context, c Config) (s *Store, err error) {
+// loadOnce is one try of load.
+func loadOnce(ctx context.Context, c Config, lastTry bool) (s *Store, err error) {
 	if c, err = c.withDefaults(); err != nil {
 		return nil, err
 	}
@@ -97,6 +97,7 @@ func load(ctx context.Context, c Config) (s *Store, err error) {
 	if err != nil {
 		return nil, err
 	}
+	s.loading.lastTry = lastTry
 	recover := s.loading.recover
 	if c.salvage != nil {
 		recover = func() error { return c.salvage.begin(s) }

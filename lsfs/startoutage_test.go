@@ -1,0 +1,113 @@
+package lsfs
+
+import (
+	"errors"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/twinsan/twinsan/lsfs/device/devicetest"
+	"github.com/twinsan/twinsan/lsfs/format"
+)
+
+// crashedWithTail returns a pool that has lost power with one acknowledged write behind its checkpoint, the content of
+// its volume, and the leaf that the write has changed.
+func crashedWithTail(t *testing.T) (crashed *rig, want []uint64, leaf format.Addr) {
+	const blocks = 600
+	r := newRig(t, 1, 8<<20)
+	r.opts = func(c *Config) { c.ScrubInterval = -1 }
+	r.configure()
+	s := r.start()
+	defer mustClose(t, s)
+	mustCreate(t, s, 1, blocks)
+	c := newClient(t, s)
+	seq := putRun(c, 1, 1, 0, 1, blocks)
+	if err := errors.Join(s.checkpoint(), s.checkpoint()); err != nil {
+		t.Fatal(err)
+	}
+	s.mu.RLock()
+	id, _, _, _ := s.pg.LeafOf(s.volumes[1].mapTree, 0)
+	leaf = s.pg.Entry(id).Addr
+	s.mu.RUnlock()
+	for n := range uint64(blocks) {
+		want = append(want, 1+n)
+	}
+	want[0] = 2 * blocks
+	c.must(c.write(1, seq, 0, small(want[0])))
+	return r.crash(devicetest.CrashOptions{}), want, leaf
+}
+
+// mustBeUnharmed expects no trace of earlier read errors in a store, and closes it.
+func mustBeUnharmed(t *testing.T, s *Store, want []uint64) {
+	t.Helper()
+	defer mustClose(t, s)
+	mustEqualAs(t, s.Volume(1), want, small)
+	if mixed, halted := s.Volume(1).Meta().Inconsistent, s.doubts.low.Load(); mixed || halted {
+		t.Errorf("the copy is mixed: %t; no space is freed: %t", mixed, halted)
+	}
+}
+
+// TestStartInOutage: a disk refuses some reads in a row, from any read of a start on. The start may fail, but it gives
+// up neither the end of the log nor metadata.
+func TestStartInOutage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) { // no read is slow there, so the pager repeats no error
+		crashed, want, _ := crashedWithTail(t)
+		for _, count := range []int64{2, 3, 5, 8, 13, 21} {
+			for after, met := int64(1), true; met; after++ {
+				t.Logf("%d reads fail after read %d", count, after)
+				r := crashed.crash(devicetest.CrashOptions{})
+				d := r.disks["disk0"]
+				reads := refuseReads(d, after, count)
+				s, err := Open(t.Context(), r.cfg)
+				met = after < reads.Load()
+				d.Observe(nil)
+				if d.Heal(); err != nil {
+					s = r.start()
+				}
+				mustBeUnharmed(t, s, want)
+			}
+		}
+	})
+}
+
+// refuseReads lets count reads of a disk fail after some that succeed. It returns the counter of all reads.
+func refuseReads(d *devicetest.Disk, after, count int64) *atomic.Int64 {
+	var reads atomic.Int64
+	d.Observe(func(op devicetest.Op) {
+		if op.Kind != devicetest.Read {
+			return
+		}
+		switch reads.Add(1) {
+		case after:
+			d.FailRange(devicetest.Read, 0, d.Size(), nil)
+		case after + count:
+			d.Heal()
+		}
+	})
+	return &reads
+}
+
+// TestStartBesideOutage: a disk stops answering when a start needs a leaf, but the log can be read, as if it were on
+// another disk. The start does not give the leaf up.
+func TestStartBesideOutage(t *testing.T) {
+	t.Parallel()
+	r, want, leaf := crashedWithTail(t)
+	d, at := r.disks["disk0"], format.SuperblockArea+int64(leaf.Segment())*format.SegmentMin+int64(leaf.Offset())
+	d.FailRange(devicetest.Read, at, at+2*format.PageSize, nil) // too much for parity
+	d.Observe(func(op devicetest.Op) {
+		if op.Err != nil {
+			d.FailRange(devicetest.Read, 0, format.PageSize, nil)
+		}
+	})
+	s, err := Open(t.Context(), r.cfg)
+	if err == nil {
+		mustClose(t, s)
+	}
+	if !errors.Is(err, ErrOutage) {
+		t.Errorf("the start ends with: %v", err)
+	}
+	d.Observe(nil)
+	d.Heal()
+	mustBeUnharmed(t, r.start(), want)
+}
