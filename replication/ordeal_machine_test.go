@@ -37,6 +37,7 @@ type machine struct {
 	doomed   atomic.Bool             // a write or a flush is about to fail
 	damaged  atomic.Bool             // its pool has lost something
 	clogged  atomic.Bool             // damaged segments have kept its pool full
+	glitch   glitch
 
 	mu       sync.Mutex
 	r        *rand.Rand
@@ -166,6 +167,9 @@ func (m *machine) opener(h *hardware) func(path string) (device.Device, error) {
 			if p := m.process(); p != nil && op.Kind != devicetest.Read && m.fuse.Add(-1) == 0 {
 				m.cut(p, powerCut)
 			}
+			if op.Kind == devicetest.Read {
+				m.glitch.count(d)
+			}
 			if op.Kind == devicetest.Read || op.Kind == devicetest.Write {
 				m.o.traffic.Add(op.Len)
 			}
@@ -217,7 +221,7 @@ func (m *machine) storeEvent(e lsfs.Event) {
 func (m *machine) start() {
 	o := m.o
 	c, h := m.config()
-	store, err := lsfs.Open(o.ctx, c)
+	store, err := m.openInOutage(c)
 	o.logf("node %d starts: %v", m.id, err)
 	switch {
 	case err == nil:

@@ -6,6 +6,7 @@ import (
 	"flag"
 	"math/rand/v2"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -48,6 +49,55 @@ func (m *machine) beginOutage(r *rand.Rand) (end func()) {
 		}
 	}
 	return d.Heal
+}
+
+// glitch lets a disk refuse all reads for a part of a start.
+type glitch struct {
+	mu         sync.Mutex
+	begin, end int // in so many reads
+	disk       *devicetest.Disk
+}
+
+// count is called after each read of the machine.
+func (g *glitch) count(d *devicetest.Disk) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.begin--; g.begin == 0 {
+		g.disk = d
+		d.FailRange(devicetest.Read, 0, d.Size(), syscall.EIO)
+	}
+	if g.end--; g.end == 0 && g.disk != nil {
+		g.disk.Heal()
+	}
+}
+
+// set ends the glitch, if there is one, and plans the next one. It returns true if there was one.
+func (g *glitch) set(begin, reads int) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	d := g.disk
+	if g.begin, g.end, g.disk = begin, begin+reads, nil; d != nil {
+		d.Heal()
+	}
+	return d != nil
+}
+
+// openInOutage opens the store. In runs with outages half of the starts have a glitch, and are repeated if they fail.
+func (m *machine) openInOutage(c lsfs.Config) (*lsfs.Store, error) {
+	o := m.o
+	if o.outages && !o.calm.Load() && m.draw(2) == 0 {
+		begin, reads := 1+m.draw(16<<m.draw(6)), 2+m.draw(2<<m.draw(8))
+		o.logf("node %d: %d reads will fail after %d of its start", m.id, reads, begin)
+		o.shaken.Store(true)
+		m.glitch.set(begin, reads)
+		store, err := lsfs.Open(o.ctx, c)
+		if met := m.glitch.set(0, 0); err == nil || !met {
+			return store, err
+		}
+		o.logf("node %d does not start: %v", m.id, err)
+		c, _ = m.config() // the failed start may have recorded its disks
+	}
+	return lsfs.Open(o.ctx, c)
 }
 
 // miscounted returns true for a wrong number of mapped blocks. That stays when a map has dropped an unread page.
