@@ -65,10 +65,22 @@ func (s *allotter) allot() (BID, error) {
 			return 0, err
 		}
 		// Try another page.
-		if a.free = 0; b.slot()+1 == a.frontier {
-			a.frontier = pages.NextSpan(b.slot(), pages.EntryShift)
+		if a.free = 0; b.slot()+1 == a.frontier && !s.skipFrontier(missing) {
+			return 0, err
 		}
 	}
+}
+
+// skipFrontier moves the frontier behind all slots to which an unreadable page leads. It returns false for the top
+// page: every identity needs that one, and the tree would get a further level each time.
+func (s *allotter) skipFrontier(page uint32) bool {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	if page == s.identities.Top {
+		return false
+	}
+	s.allotted.frontier = s.pg.Behind(s.identities, pages.EntryShift, s.allotted.frontier-1, page)
+	return true
 }
 
 const (

@@ -2,7 +2,9 @@ package lsfs
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
+	"sync"
 	"testing"
 
 	"github.com/twinsan/twinsan/dedup"
@@ -248,4 +250,52 @@ func TestOnePageForALeaf(t *testing.T) {
 	mustEqualAs(t, s.Volume(1), w.content, tiny)
 	mustCheck(t, s)
 	mustClose(t, s)
+}
+
+// TestAllotBelowUnreadable: the next identities lie below an unreadable page. A write goes on behind all slots of that
+// page, or is refused if that is the top. Neither takes many reads.
+func TestAllotBelowUnreadable(t *testing.T) {
+	t.Parallel()
+	const frontier = 1 << (pages.EntryShift + pages.WordShift) // the first slot below the second child of the top
+	for _, top := range []bool{false, true} {
+		r := newRig(t, 1, 16<<20)
+		var heal func()
+		r.cfg.Event = func(e Event) {
+			if top && e.Code == "corrupt" {
+				heal() // then the write could make the tree higher
+			}
+		}
+		s := r.start()
+		mustCreate(t, s, 1, 8)
+		c := newClient(t, s)
+		s.enter()
+		s.bids.allotted.frontier = frontier
+		s.leave()
+		c.must(c.write(1, 1, 0, pattern(1)))
+		if err := errors.Join(s.checkpoint(), s.checkpoint()); err != nil {
+			t.Fatal(err)
+		}
+		<-s.filled
+		s.mu.RLock()
+		page := s.identities.Top
+		if !top {
+			page = uint32(format.Word(s.pg.Data(page), 1))
+		}
+		at := s.pg.Entry(page).Addr
+		s.mu.RUnlock()
+		r.spoilPage(s, page)
+		heal = sync.OnceFunc(func() { r.spoilAt(s, at) }) // the same bit again
+		forgetPages(s)
+		if err := c.do(c.write(1, 2, 1, pattern(2))); unreadable(err) != top || !top && err != nil {
+			t.Errorf("top %t: the write ends with %v", top, err)
+		}
+		if n := s.Stats().ChecksumErrors; n > 8 {
+			t.Errorf("top %t: the page was read %d times", top, n)
+		}
+		if heal(); top {
+			c.must(c.write(1, 2, 1, pattern(2)))
+		}
+		mustEqual(t, s.Volume(1), []uint64{1, 2})
+		mustClose(t, s)
+	}
 }
