@@ -32,7 +32,8 @@ func (o *ordeal) interrupt(r *rand.Rand) {
 	o.shaken.Store(false)
 }
 
-// beginOutage has a disk answer nothing of one kind, or refuse the reads of all or some of its segments.
+// beginOutage has a disk answer nothing of one kind, refuse reads at random, or refuse those of all or some of its
+// segments.
 func (m *machine) beginOutage(r *rand.Rand) (end func()) {
 	d := m.someDisk(r)
 	if r.IntN(3) == 0 {
@@ -40,9 +41,14 @@ func (m *machine) beginOutage(r *rand.Rand) (end func()) {
 		m.o.logf("node %d: %s answers no %v", m.id, d.Path(), kind)
 		return d.Hold(kind)
 	}
-	oneIn := 1 << r.IntN(3)
-	m.o.logf("node %d: %s refuses the reads of one MiB in %d", m.id, d.Path(), oneIn)
 	m.o.shaken.Store(true)
+	oneIn := 1 << r.IntN(3)
+	if r.IntN(3) == 0 {
+		m.o.logf("node %d: %s refuses one read in %d", m.id, d.Path(), 2*oneIn)
+		d.FailSome(devicetest.Read, 2*oneIn, r.Uint64())
+		return d.Heal
+	}
+	m.o.logf("node %d: %s refuses the reads of one MiB in %d", m.id, d.Path(), oneIn)
 	for at := int64(0); at < d.Size(); at += 1 << 20 {
 		if r.IntN(oneIn) == 0 || at == 0 { // without the first page the errors count as damage
 			d.FailRange(devicetest.Read, at, at+1<<20, syscall.EIO)

@@ -1,6 +1,7 @@
 package devicetest
 
 import (
+	"math/rand/v2"
 	"slices"
 
 	"github.com/twinsan/twinsan/lsfs/device"
@@ -20,11 +21,12 @@ type fault struct {
 	flip      bool
 	elsewhere bool
 	to        int64
+	when      func() bool // nil: always
 }
 
 func (d *Disk) takeFault(op Op) *fault {
 	for i, f := range d.faults {
-		if f.kind != op.Kind || f.at != 0 && f.at != op.N {
+		if f.kind != op.Kind || f.at != 0 && f.at != op.N || f.when != nil && !f.when() {
 			continue
 		}
 		if f.hi != 0 && (op.Off >= f.hi || op.Off+op.Len <= f.lo) {
@@ -66,6 +68,15 @@ func (d *Disk) FailRange(k Kind, lo, hi int64, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.faults = append(d.faults, &fault{kind: k, lo: lo, hi: hi, forever: true, err: err})
+}
+
+// FailSome makes one in oneIn operations of a kind fail with unix.EIO, until Heal: a bad contact. The seed chooses them.
+func (d *Disk) FailSome(k Kind, oneIn int, seed uint64) {
+	rng := rand.New(rand.NewPCG(seed, 0))
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.faults = append(d.faults,
+		&fault{kind: k, forever: true, err: unix.EIO, when: func() bool { return rng.IntN(oneIn) == 0 }})
 }
 
 // Fail makes every operation of every kind fail with err, nil for unix.EIO, until
