@@ -57,6 +57,7 @@
 //	warm.go                      which written blocks enter the cache
 //	checkpoint.go backlog.go load.go replay.go stored.go  how the state gets to a device and back
 //	checkpointloop.go discard.go  when a checkpoint is taken unasked; discards between checkpoints
+//	squeeze.go                   takes pages out of RAM, only for the ordeal of package replication
 //	fold.go                      when patches are folded into their pages
 //	fault.go foresee.go ways.go  reading many pages before they are needed; asking for their memory
 //	forecast.go fill.go          whether a replay reads all pages; filling frames and index after a start

@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+
+	"github.com/twinsan/twinsan/lsfs/format"
 )
 
 // A start may do without unreadable pages: it ends the log before one, and skips or replaces metadata. The next
@@ -24,20 +27,26 @@ func load(ctx context.Context, c Config) (*Store, error) {
 	}
 }
 
+// rereads is how often a start asks for a page again: a bad contact fails reads at random.
+const rereads = 3
+
 // errorsLast repeats the last refused read of a page. The error is errAnswers if that succeeds, and ErrOutage if the
-// disk refuses all reads. The outage is looked for first, because it may end between the two reads.
+// disk now refuses all copies of its superblock. The outage is looked for first, because it may end meanwhile.
 func (s *loader) errorsLast() error {
 	at := s.disk.damages.refused.Load()
 	if at == nil {
 		return nil
 	}
 	d, off := s.segs.Locate(*at)
-	switch {
-	case refusesAll(d):
+	answers := func(off int64) bool { return readOnePage(d, off) == nil }
+	if !s.segs.DiskOf(at.Segment()).Lost() && !slices.ContainsFunc(format.SuperblockOffsets[:], answers) {
 		return fmt.Errorf("%s: %w; check its cable, then start the node again", d.Path(), ErrOutage)
-	case !s.lastTry && readOnePage(d, off) == nil:
-		s.news.Warn("read errors have passed, the pool is loaded again", "device", d.Path())
-		return errAnswers
+	}
+	for i := 0; i < rereads && !s.lastTry; i++ {
+		if answers(off) {
+			s.news.Warn("read errors have passed, the pool is loaded again", "device", d.Path())
+			return errAnswers
+		}
 	}
 	return nil
 }

@@ -93,11 +93,10 @@ func refuseReads(d *devicetest.Disk, after, count int64) *atomic.Int64 {
 func TestStartBesideOutage(t *testing.T) {
 	t.Parallel()
 	r, want, leaf := crashedWithTail(t)
-	d, at := r.disks["disk0"], format.SuperblockArea+int64(leaf.Segment())*format.SegmentMin+int64(leaf.Offset())
-	d.FailRange(devicetest.Read, at, at+2*format.PageSize, nil) // too much for parity
+	d := r.refuseLeaf(leaf)
 	d.Observe(func(op devicetest.Op) {
 		if op.Err != nil {
-			d.FailRange(devicetest.Read, 0, format.PageSize, nil)
+			d.FailRange(devicetest.Read, 0, format.SuperblockArea, nil)
 		}
 	})
 	s, err := Open(t.Context(), r.cfg)
@@ -110,4 +109,23 @@ func TestStartBesideOutage(t *testing.T) {
 	d.Observe(nil)
 	d.Heal()
 	mustBeUnharmed(t, r.start(), want)
+}
+
+// TestStartWithBadFirstPage: lasting errors of a leaf and of one copy of the superblock are no outage.
+func TestStartWithBadFirstPage(t *testing.T) {
+	t.Parallel()
+	r, _, leaf := crashedWithTail(t)
+	r.refuseLeaf(leaf).FailRange(devicetest.Read, 0, format.PageSize, nil)
+	s := r.start()
+	defer mustClose(t, s)
+	if !s.Volume(1).Meta().Inconsistent {
+		t.Error("the leaf was not given up")
+	}
+}
+
+// refuseLeaf makes a leaf unreadable in a closed pool, and the page behind it, which parity would need.
+func (r *rig) refuseLeaf(leaf format.Addr) *devicetest.Disk {
+	d, at := r.disks["disk0"], format.SuperblockArea+int64(leaf.Segment())*format.SegmentMin+int64(leaf.Offset())
+	d.FailRange(devicetest.Read, at, at+2*format.PageSize, nil)
+	return d
 }

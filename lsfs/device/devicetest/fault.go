@@ -70,7 +70,7 @@ func (d *Disk) FailRange(k Kind, lo, hi int64, err error) {
 	d.faults = append(d.faults, &fault{kind: k, lo: lo, hi: hi, forever: true, err: err})
 }
 
-// FailSome makes one in oneIn operations of a kind fail with unix.EIO, until Heal: a bad contact. The seed chooses them.
+// FailSome makes one in oneIn operations of a kind fail with unix.EIO, at random, until Heal: a bad contact.
 func (d *Disk) FailSome(k Kind, oneIn int, seed uint64) {
 	rng := rand.New(rand.NewPCG(seed, 0))
 	d.mu.Lock()
