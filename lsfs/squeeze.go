@@ -6,7 +6,7 @@ import "math/rand/v2"
 
 // Squeeze takes about one in oneIn pages of metadata out of RAM, as the other pages of a large pool would. Half of them
 // go to the shelf. It exists only for the ordeal of package replication, whose pools fit the smallest cache.
-func (s *Store) Squeeze(r *rand.Rand, oneIn int) {
+func Squeeze(s *Store, r *rand.Rand, oneIn int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for id := uint32(1); id < s.pg.End(); id++ {

@@ -391,7 +391,7 @@ func (m *machine) squeeze() {
 	r := m.o.random(400 + uint64(m.id))
 	for apart, oneIn := 10*time.Millisecond<<r.IntN(6), 1<<r.IntN(3); m.o.sleep(r, apart); {
 		if p := m.process(); p != nil {
-			p.use(func() { p.store.Squeeze(r, oneIn) })
+			p.use(func() { lsfs.Squeeze(p.store, r, oneIn) })
 		}
 	}
 }
