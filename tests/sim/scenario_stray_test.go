@@ -389,28 +389,15 @@ func (w *world) everyDoorKnows() {
 
 // strayOfDead: the command is on its way to the owner when the node that forwarded it dies. Its
 // host learns that at once, and the owner does not wait: that node was being filled.
-func (w *world) strayOfDead() {
-	c, reg := w.clients[0], w.clients[0].regs[1][0]
-	c.pinned(1, reg, time.Minute)
-	w.killReplica()
-	w.setSlow(2, 5*time.Second)
-	w.revive(2)
-	c.pinned(2, reg, time.Minute)
-	w.stallFrom(2, 1, 700*time.Millisecond)
-	x := w.stray(c, 2, reg, replication.OpWrite)
-	x.arrive()
-	time.Sleep(10 * time.Millisecond)
-	w.procs[2].kill(false)
-	c.pinned(1, reg, time.Minute)
-	time.Sleep(2 * time.Second)
-	w.setSlow(2, 0)
-	w.mend(func() { w.revive(2) })
-}
+func (w *world) strayOfDead() { w.straysOfDead(nil) }
 
 // strayOfDeadUnseen: as strayOfDead, but the owner cannot find out that the node is dead, since its
-// packets there are lost. Several times, since half of the dead nodes take their sent packets
-// along.
-func (w *world) strayOfDeadUnseen() {
+// packets there are lost.
+func (w *world) strayOfDeadUnseen() { w.straysOfDead([]cutLink{{1, 2, false}}) }
+
+// straysOfDead plays strayOfDead with some links cut at the death. It does so several times, since half of the dead
+// nodes take their sent packets along.
+func (w *world) straysOfDead(cut []cutLink) {
 	c, reg := w.clients[0], w.clients[0].regs[1][0]
 	c.pinned(1, reg, time.Minute)
 	for round := 0; round < 20 && w.failure() == ""; round++ {
@@ -421,7 +408,7 @@ func (w *world) strayOfDeadUnseen() {
 		w.stallFrom(2, 1, 700*time.Millisecond)
 		w.stray(c, 2, reg, replication.OpWrite).arrive()
 		time.Sleep(10 * time.Millisecond)
-		heal, _ := w.faultCut([]cutLink{{1, 2, false}})
+		heal, _ := w.faultCut(cut)
 		w.procs[2].kill(false)
 		c.pinned(1, reg, time.Minute)
 		time.Sleep(2 * time.Second)
