@@ -2,7 +2,6 @@ package lsfs
 
 import (
 	"context"
-	"fmt"
 	"slices"
 
 	"github.com/twinsan/twinsan/lsfs/format"
@@ -44,19 +43,15 @@ func (v *Volume) allKnown() error {
 		Block: vol.BlockNo(v.forgotten[0].First) << chunkShift}
 }
 
-// Forgotten returns the chunks that a mixed copy, or a snapshot that is being forged, has to get again because their
-// metadata could not be read during a write. They may reach beyond its end. It may do I/O.
-func (s *Store) Forgotten(ctx context.Context, id vol.ID) (vol.Chunks, error) {
-	s.mu.RLock()
-	v := s.holderOf(id)
+// Forgotten returns the chunks that a mixed copy has to get again, because their metadata could not be read during a
+// write. They may reach beyond its end. It may do I/O.
+func (v *Volume) Forgotten(ctx context.Context) (vol.Chunks, error) {
 	var noted vol.Chunks
-	if v != nil && v.mixed() {
+	v.s.mu.RLock()
+	if v.mixed() {
 		noted = slices.Clone(v.forgotten)
 	}
-	s.mu.RUnlock()
-	if v == nil {
-		return nil, fmt.Errorf("volume %d: %w", id, ErrNoVolume)
-	}
+	v.s.mu.RUnlock()
 	var known vol.Chunks
 	for chunk := range noted.All() {
 		if err := ctx.Err(); err != nil {

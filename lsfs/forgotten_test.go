@@ -1,6 +1,7 @@
 package lsfs
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"testing"
@@ -17,10 +18,10 @@ func TestForgotten(t *testing.T) {
 	defer mustClose(t, s)
 	mustCreate(t, s, 1, blocks)
 	c := newClient(t, s)
-	mustName := func(id vol.ID, want vol.Chunks) {
+	mustName := func(forgotten func(context.Context) (vol.Chunks, error), want vol.Chunks) {
 		t.Helper()
-		if got, err := s.Forgotten(ctx, id); err != nil || !slices.Equal(got, want) {
-			t.Fatalf("%d has forgotten %v, not %v (%v)", id, got, want, err)
+		if got, err := forgotten(ctx); err != nil || !slices.Equal(got, want) {
+			t.Fatalf("chunks %v are forgotten, not %v (%v)", got, want, err)
 		}
 	}
 	mustRefuse := func(err error) {
@@ -46,9 +47,9 @@ func TestForgotten(t *testing.T) {
 	s.mu.RUnlock()
 	r.spoilPage(s, leaf)
 	forgetPages(s)
-	mustName(1, nil)
+	mustName(s.Volume(1).Forgotten, nil)
 	c.must(c.write(1, 2, 512, pattern(2)))
-	mustName(1, vol.ChunksOf(2, 3))
+	mustName(s.Volume(1).Forgotten, vol.ChunksOf(2, 3))
 	snapshot := func() *Op { return &Op{Kind: OpSnapshot, Volume: 1, ID: vol.OpID{Epoch: 1, Seq: 3}, Snapshot: 8} }
 	mustRefuse(c.do(snapshot()))
 
@@ -56,17 +57,17 @@ func TestForgotten(t *testing.T) {
 		t.Fatal(err)
 	}
 	point := vol.OpID{Epoch: 1, Seq: 1}
-	mustName(forged, vol.ChunksOf(2, 3))
+	mustName(s.Forged(forged).Forgotten, vol.ChunksOf(2, 3))
 	bring(forged, 513, blocks-1)
-	mustName(forged, vol.ChunksOf(2, 3))
+	mustName(s.Forged(forged).Forgotten, vol.ChunksOf(2, 3))
 	mustRefuse(s.SealSnapshot(ctx, forged, point))
 	bring(forged, blocks-1, blocks)
 	if err := s.SealSnapshot(ctx, forged, point); err != nil {
 		t.Fatal(err)
 	}
 
-	mustName(1, vol.ChunksOf(2, 3))
+	mustName(s.Volume(1).Forgotten, vol.ChunksOf(2, 3))
 	bring(1, 513, blocks)
-	mustName(1, nil)
+	mustName(s.Volume(1).Forgotten, nil)
 	c.must(snapshot())
 }

@@ -16,7 +16,7 @@ import (
 //   - volumes and snapshots are deleted;
 //   - whole leaves are overwritten or unmapped;
 //   - a copy that is being filled accepts any write: the rest of such a leaf becomes unknown blocks, which the resync
-//     brings (Store.Forgotten);
+//     brings (Volume.Forgotten);
 //   - a start that fails otherwise replays the log, which contains changes like these.
 //
 // REFS: references that only such a page names stay counted. So counts can be too high, but never too low. The blocks

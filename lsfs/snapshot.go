@@ -63,6 +63,11 @@ func (n *Snapshot) EmptyChunks(ctx context.Context, chunks vol.Chunks) (vol.Chun
 	return n.content.EmptyChunks(ctx, chunks)
 }
 
+// Forgotten is Volume.Forgotten, for a snapshot that is being forged.
+func (n *Snapshot) Forgotten(ctx context.Context) (vol.Chunks, error) {
+	return n.content.Forgotten(ctx)
+}
+
 // Digest is Volume.Digest: equal for snapshots of equal content.
 func (n *Snapshot) Digest(ctx context.Context) ([32]byte, error) { return n.content.Digest(ctx) }
 
@@ -201,8 +206,10 @@ func (s *Store) ForgeSnapshot(ctx context.Context, id, of, base vol.ID, blocks u
 // changes nothing. The error is ErrNoVolume if the snapshot is not being forged, and a *CorruptError while it has
 // forgotten chunks.
 func (s *Store) SealSnapshot(ctx context.Context, id vol.ID, point vol.OpID) error {
-	if _, err := s.Forgotten(ctx, id); err != nil { // drops the notes of chunks that were brought again
-		return err
+	if n := s.Forged(id); n != nil {
+		if _, err := n.Forgotten(ctx); err != nil { // drops the notes of chunks that were brought again
+			return err
+		}
 	}
 	return s.do(ctx, &task{kind: taskSeal, volume: id, point: point})
 }

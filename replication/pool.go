@@ -209,6 +209,16 @@ func (p localPool) DeleteCopy(ctx context.Context, id vol.ID) error {
 }
 func (p localPool) Copies() []vol.ID { return p.Volumes() }
 
+func (p localPool) Forgotten(ctx context.Context, id vol.ID) (vol.Chunks, error) {
+	if v := p.Volume(id); v != nil {
+		return v.Forgotten(ctx)
+	}
+	if x := p.Store.Forged(id); x != nil {
+		return x.Forgotten(ctx)
+	}
+	return nil, lsfs.ErrNoVolume
+}
+
 func (p localPool) Snapshot(id vol.ID) SnapshotCopy {
 	if s := p.Store.Snapshot(id); s != nil {
 		return s
