@@ -4,6 +4,7 @@ package replication
 
 import (
 	"flag"
+	"fmt"
 	"math/rand/v2"
 	"strings"
 	"sync"
@@ -104,6 +105,26 @@ func (m *machine) openInOutage(c lsfs.Config) (*lsfs.Store, error) {
 		c, _ = m.config() // the failed start may have recorded its disks
 	}
 	return lsfs.Open(o.ctx, c)
+}
+
+// leaked returns true for a reference count that is too high. It waits for the next scrub if it has changed during the
+// last one, if that one met an outage, or if the node has restarted before a scrub began.
+func leaked(f lsfs.Finding) bool {
+	var slot, counted, named int
+	_, err := fmt.Sscanf(f.Text, "identity %d counts %d references, %d map entries", &slot, &counted, &named)
+	return err == nil && named < counted
+}
+
+// checkAfterScrub lets a scrub correct the counts of a store, and checks it.
+func (o *ordeal) checkAfterScrub(p *process) (*lsfs.Report, error) {
+	o.logf("node %d scrubs for counts that are too high", p.self)
+	o.shaken.Store(true) // else a correction is a violation
+	defer o.shaken.Store(false)
+	p.store.StartScrub(true)
+	if err := p.store.WaitScrub(o.ctx); err != nil {
+		return nil, err
+	}
+	return p.store.Check(o.ctx)
 }
 
 // miscounted returns true for a wrong number of mapped blocks. That stays when a map has dropped an unread page.
