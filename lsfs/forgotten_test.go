@@ -9,8 +9,8 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
-// TestForgotten: a write into an unreadable leaf leaves unknown blocks in a mixed copy. No snapshot is taken of that,
-// and one that is forged of it is sealed only when it has got these blocks.
+// TestForgotten: a write into an unreadable leaf leaves unknown blocks in a mixed copy. The store then refuses to take
+// a snapshot. A snapshot forged from that copy cannot be sealed until the blocks are written again.
 func TestForgotten(t *testing.T) {
 	const blocks, forged = 900, 7 // the volume ends in its second leaf
 	r := newRig(t, 3, 32<<20)

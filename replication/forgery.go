@@ -193,7 +193,7 @@ func (f *forgery) begin(base vol.ID) error {
 	return err
 }
 
-// copyChunks copies chunks of the snapshot, and then those that the replica has forgotten meanwhile (Y18).
+// copyChunks copies chunks of the snapshot. Then it asks the replica for forgotten chunks, and copies them too (Y18).
 func (f *forgery) copyChunks(chunks vol.Chunks) error {
 	copyChunk := func(chunk uint32) error { return f.s.copySnapshotChunk(f.x, chunk, f.live) }
 	if err := f.s.eachChunk(chunks, copyChunk); err != nil {
