@@ -19,14 +19,13 @@ func (v *Volume) Admit(start vol.BlockNo, blocks []dedup.Block) bool {
 	if s.spent(replacing(uint32(len(blocks)))) {
 		return false
 	}
-	add := takenBy(blocks)
+	add := v.Takes(blocks)
 	over := s.charged() + s.waiting.Load() + add - s.usable.Load()
 	if full := s.reserved.full.Load(); full > 0 && over+full+int64(len(blocks))*reservedBlock > 0 {
-		if v.Reserved() {
-			over -= s.slack / 2
-		} else {
-			refs := besides(blocks)
-			add, over = add+refs, over+refs+s.kept()
+		if !v.Reserved() {
+			over += s.kept()
+		} else if over -= s.slack / 2; over > 0 && s.shortOfKept(0) <= s.slack/2 {
+			over = 0 // the room that is kept is still there, and holds whatever is queued
 		}
 	}
 	shared, refusing := s.pg.SharedPages() > 0, s.refusing()
@@ -71,7 +70,15 @@ func (v *Volume) ReadOld(ctx context.Context, start vol.BlockNo, count uint32) e
 func (v *Volume) Grows(start vol.BlockNo, blocks []dedup.Block) bool {
 	v.s.mu.RLock()
 	defer v.s.mu.RUnlock()
-	return v.s.freedWith(v, start, uint32(len(blocks)), 0) < takenBy(blocks)
+	return v.s.freedWith(v, start, uint32(len(blocks)), 0) < v.Takes(blocks)
+}
+
+// Takes returns the room that a write of these blocks takes, before the overwritten ones are freed.
+func (v *Volume) Takes(blocks []dedup.Block) int64 {
+	if v.yields() {
+		return takenBy(blocks) + besides(blocks)
+	}
+	return takenBy(blocks)
 }
 
 // takenBy is the room that the blocks take that are neither zero nor references.

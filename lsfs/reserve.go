@@ -17,7 +17,7 @@ import (
 // save by reduction and share in snapshots, but by no more than the reserved volumes hold. It is never too little:
 //
 //	taken, at least     stored bytes - blocks that other volumes map x 4 KiB
-//	kept                blocks of all reserved volumes x reservedBlock - taken
+//	kept                blocks of all reserved volumes x reservedBlock - taken - an identity for each 4 KiB taken
 //
 // The blocks of a snapshot count as others'. So a snapshot of a reserved volume takes room for all that it maps, and
 // is refused without that room.
@@ -47,6 +47,19 @@ func (s *Store) Reserve(sizes map[vol.ID]uint64) {
 
 // Reserved reports whether the pool keeps room for the whole volume.
 func (v *Volume) Reserved() bool { return v.s.reserved.has(v.id) }
+
+// yields says whether the pool keeps room that this volume must not take.
+func (v *Volume) yields() bool { return v.s.reserved.full.Load() > 0 && !v.Reserved() }
+
+// Encroaches says whether writes of so many bytes to this volume might take room that is kept for reserved ones. It
+// does no I/O.
+func (v *Volume) Encroaches(bytes int64) bool {
+	s, add := v.s, bytes/dedup.BlockSize*reservedBlock
+	return v.yields() && s.usable.Load() < s.charged()+add+s.reserved.full.Load() && s.shortOfKept(add) > 0
+}
+
+// shortOfKept returns how much the pool would lack of the room that it keeps, with so many bytes more in it.
+func (s *Store) shortOfKept(add int64) int64 { return s.charged() + add + s.kept() - s.usable.Load() }
 
 func (r *reservations) has(id vol.ID) bool {
 	sizes := r.sizes.Load()
@@ -138,7 +151,8 @@ func (r *reserve) kept(stored int64) int64 {
 	if r.uncounted {
 		return r.full * reservedBlock
 	}
-	return r.full*reservedBlock - max(0, min(stored-r.others*dedup.BlockSize, r.mapped*dedup.BlockSize))
+	taken := max(0, min(stored-r.others*dedup.BlockSize, r.mapped*dedup.BlockSize))
+	return r.full*reservedBlock - taken - taken/dedup.BlockSize*identityCost
 }
 
 // besides returns the most room that a write of references takes in a volume without reservation. Such a reference may

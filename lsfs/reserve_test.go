@@ -4,7 +4,6 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -137,7 +136,7 @@ func TestReserveTakes(t *testing.T) {
 		blocks uint64
 		want   int64
 	}{{1, blocks, 0}, {1, blocks + 10, 10 * reservedBlock}, {3, 50, 50 * reservedBlock},
-		{2, 100, 100*reservedBlock - 100*dedup.BlockSize}} {
+		{2, 100, 0}, {2, 130, 30 * reservedBlock}} {
 		if got := s.ReserveTakes(map[vol.ID]uint64{test.id: test.blocks, 9: 1})[test.id]; got != test.want {
 			t.Errorf("%d blocks of volume %d take %d bytes, want %d", test.blocks, test.id, got, test.want)
 		}
@@ -158,4 +157,24 @@ func TestReservedAfterRollback(t *testing.T) {
 		t.Errorf("%d bytes are kept before and %d after it, of %d", before, got, all)
 	}
 	s.volumes[1].setOld(nil)
+}
+
+// TestReserveAndQueue: overwrites of a reserved volume that wait in the queue do not use up its room.
+func TestReserveAndQueue(t *testing.T) {
+	oneClient(t)
+	_, s, c, blocks := reservedRig(t)
+	defer func() { mustClose(t, s) }()
+	one, two := vol.Seq(0), vol.Seq(0)
+	admitted(t, c, 2, &two, 0, 4*blocks, 2)
+	admitted(t, c, 1, &one, 0, blocks-1, 1)
+	last := c.write(1, one+1, vol.BlockNo(blocks-1), noise(0))
+	s.waiting.Add(4 << 20)
+	if !s.Volume(1).Admit(last.Start, last.Blocks) {
+		t.Error("the first write of a block is refused")
+	}
+	s.usable.Add(-2 << 20) // as after the loss of a disk
+	if s.Volume(1).Admit(last.Start, last.Blocks) {
+		t.Error("a pool that has lost the room admits it too")
+	}
+	s.waiting.Add(-4 << 20)
 }

@@ -236,7 +236,6 @@ func (p *dialer) down(l *link.Link, err error) {
 		p.trouble.Store(&err)
 		return
 	}
-	p.room.Store(math.MaxInt64) // its room is unknown until it is back
 	p.node.log.Warn("link down", "peer", p.id, "err", err)
 	for _, v := range *p.node.volumes.Load() {
 		v.mu.Lock()

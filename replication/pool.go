@@ -55,6 +55,8 @@ type Copy interface {
 	// Admit returns true if there is room for a write of these blocks. It does no I/O: overwritten blocks count as
 	// freed only if their metadata is in RAM, where ReadOld leaves it.
 	Admit(start vol.BlockNo, blocks []dedup.Block) bool
+	// Takes returns the room that a write of these blocks takes, before the overwritten ones are freed.
+	Takes(blocks []dedup.Block) int64
 	// Grows returns true if a write of these blocks takes more room than it frees. It counts as Admit does.
 	Grows(start vol.BlockNo, blocks []dedup.Block) bool
 	// ReadOld reads the metadata on which Admit, AdmitUnmap, Grows, UnmapGrows and Kept depend for a range. It blocks.
@@ -72,6 +74,8 @@ type Copy interface {
 	// volumes does not matter for this one. SnapshotTakes returns how much room a snapshot of it takes from them.
 	Reserved() bool
 	SnapshotTakes() int64
+	// Encroaches returns true if writes of so many bytes might take room that this pool keeps for other volumes.
+	Encroaches(bytes int64) bool
 	// Unreadable returns true if a change of the range needs metadata that could not be read before; it
 	// does no I/O.
 	Unreadable(start vol.BlockNo, count uint32) bool

@@ -53,8 +53,8 @@ func (n *Node) noteWhole() {
 func (n *Node) Refusals() int64 { return n.refusals.Load() }
 
 // Peer returns whether another node's link is up, and how many bytes of new data its pool can take: its
-// last answer to a beacon, less the data sent since. known is false before the first answer on this
-// link. It costs two atomic loads.
+// last answer to a beacon, less the data sent since. known is false before its first answer.
+// It costs two atomic loads.
 func (n *Node) Peer(id NodeID) (linked bool, room uint64, known bool) {
 	p := (*n.peers.Load())[id]
 	if p == nil {

@@ -64,23 +64,24 @@ func (s *space) hasRoom(w *work) bool {
 }
 
 // fits returns true if the pool of every member can take w's new data; a replica that is being filled
-// does not count. If room is short, writes that free as much as they take still pass: overwrites, zeros
-// and duplicates. If snapshots refer to the overwritten data, overwriting frees nothing and copies
-// metadata.
+// does not count. If room is short, writes that free as much as they take still pass: overwrites, zeros,
+// and duplicates unless the pool keeps room for other volumes. If snapshots refer to the overwritten data, overwriting
+// frees nothing and copies metadata.
 func (s *space) fits(w *work) bool {
 	c := s.copy.Load()
 	if c == nil {
 		return len(w.buf) == 0
 	}
-	start, count := w.op.Start, uint32(len(w.op.Blocks))
-	if !c.Kept(start, count) && len(w.buf) == 0 {
+	start, count, takes := w.op.Start, uint32(len(w.op.Blocks)), c.Takes(w.op.Blocks)
+	if takes == 0 && !c.Kept(start, count) {
 		return true
 	}
 	if !s.holds(c, start, count, func() bool { return c.Admit(start, w.op.Blocks) }) {
 		return false
 	}
-	// The copies are equal, so an overwrite frees as much in other pools as here.
-	return c.Reserved() || s.othersTake(int64(len(w.buf))) ||
+	// Admit does not see the other writes in flight. The copies are equal, so an overwrite frees as much in other
+	// pools as here.
+	return c.Reserved() || s.othersTake(takes) && !c.Encroaches(s.works.used.Load()) ||
 		s.holds(c, start, count, func() bool { return !c.Kept(start, count) && !c.Grows(start, w.op.Blocks) })
 }
 

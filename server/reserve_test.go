@@ -77,9 +77,15 @@ func TestReserve(t *testing.T) {
 }
 
 // TestReserveHolds: another volume fills both pools until its writes are refused, and the reserved one can be
-// written as a whole all the same.
+// written as a whole all the same. The node with the smaller pool owns the other volume, or follows it.
 func TestReserveHolds(t *testing.T) {
 	t.Parallel()
+	for _, owner := range []string{"a", "b"} {
+		t.Run("owner "+owner, func(t *testing.T) { reserveHolds(t, owner) })
+	}
+}
+
+func reserveHolds(t *testing.T, thinOwner string) {
 	ctx := t.Context()
 	l := newLab(t)
 	ca, cb := l.config("a", false), l.config("b", false)
@@ -92,6 +98,10 @@ func TestReserveHolds(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	l.await("the move", func() error {
+		_, err := a.Volumes.MoveVolume(ctx, "thin", thinOwner, false)
+		return err
+	})
 	rng := rand.New(rand.NewPCG(3, 4))
 	data := make([]byte, 1<<20)
 	write := func(name string, off uint64) error {
@@ -126,6 +136,9 @@ func TestReserveHolds(t *testing.T) {
 	}
 	if written < 8<<20 || 60<<20 < written {
 		t.Errorf("the thin volume took %s", vol.Size(written))
+	}
+	if r := b.store.Room(); r.Usable < r.Live+r.Kept {
+		t.Errorf("the thin volume took %d bytes of the room that is kept", r.Live+r.Kept-r.Usable)
 	}
 	for off := uint64(0); off < size; off += uint64(len(data)) {
 		if err := write("vm", off); err != nil {

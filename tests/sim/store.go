@@ -428,6 +428,13 @@ func (c *localCopy) AdmitClone(vol.BlockNo, vol.ID, vol.BlockNo, uint32) bool {
 	return true
 }
 
+func (c *localCopy) Takes(blocks []dedup.Block) (bytes int64) {
+	for i := range blocks {
+		bytes += int64(len(blocks[i].Data))
+	}
+	return bytes
+}
+
 func (c *localCopy) UnmapPart(_ vol.BlockNo, count uint32) uint32 { return count }
 
 func (c *localCopy) AdmitUnmap(vol.BlockNo, uint32) bool   { return true }
@@ -437,6 +444,7 @@ func (c *localCopy) AdmitRollback(vol.ID) error            { return nil }
 func (c *localCopy) AdmitState() bool                      { return true }
 func (c *localCopy) Admit(vol.BlockNo, []dedup.Block) bool { return true }
 func (c *localCopy) Grows(vol.BlockNo, []dedup.Block) bool { return false }
+func (c *localCopy) Encroaches(int64) bool                 { return false }
 func (c *localCopy) Unreadable(vol.BlockNo, uint32) bool   { return false }
 func (c *localCopy) Reserved() bool                        { return false }
 func (c *localCopy) SnapshotTakes() int64                  { return 0 }
