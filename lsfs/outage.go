@@ -2,6 +2,7 @@ package lsfs
 
 import (
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -35,11 +36,13 @@ func (o *outage) suspect(d *disks.Disk) {
 	o.disk, o.since, o.probeAt = d, began, began
 }
 
-// refusesAll reads the first page of a disk, which is far from all segments. A disk that has left the pool or was given
-// up has no outage.
+// refusesAll says whether a disk refuses each copy of its superblock. These are far from all segments. A disk that has
+// left the pool or was given up has no outage.
 func refusesAll(d device.Device) bool {
-	err := readOnePage(d, 0)
-	return err != nil && !errors.Is(err, device.ErrClosed) && !errors.Is(err, disks.ErrLost)
+	return !slices.ContainsFunc(format.SuperblockOffsets[:], func(off int64) bool {
+		err := readOnePage(d, off)
+		return err == nil || errors.Is(err, device.ErrClosed) || errors.Is(err, disks.ErrLost)
+	})
 }
 
 // readOnePage reads a page only to see whether the disk answers.

@@ -4,9 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-
-	"github.com/twinsan/twinsan/lsfs/format"
 )
 
 // A start may do without unreadable pages: it ends the log before one, and skips or replaces metadata. The next
@@ -38,12 +35,11 @@ func (s *loader) errorsLast() error {
 		return nil
 	}
 	d, off := s.segs.Locate(*at)
-	answers := func(off int64) bool { return readOnePage(d, off) == nil }
-	if !s.segs.DiskOf(at.Segment()).Lost() && !slices.ContainsFunc(format.SuperblockOffsets[:], answers) {
+	if refusesAll(d) {
 		return fmt.Errorf("%s: %w; check its cable, then start the node again", d.Path(), ErrOutage)
 	}
 	for i := 0; i < rereads && !s.lastTry; i++ {
-		if answers(off) {
+		if readOnePage(d, off) == nil {
 			s.news.Warn("read errors have passed, the pool is loaded again", "device", d.Path())
 			return errAnswers
 		}

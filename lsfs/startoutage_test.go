@@ -2,12 +2,12 @@ package lsfs
 
 import (
 	"errors"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
 	"github.com/twinsan/twinsan/lsfs/format"
+	"github.com/twinsan/twinsan/vol"
 )
 
 // crashedWithTail returns a pool that has lost power with one acknowledged write behind its checkpoint, the content of
@@ -53,15 +53,14 @@ func TestStartInOutage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) { // no read is slow there, so the pager repeats no error
 		crashed, want, _ := crashedWithTail(t)
-		for _, count := range []int64{2, 3, 5, 8, 13, 21} {
-			for after, met := int64(1), true; met; after++ {
+		for _, count := range []int{2, 3, 5, 8, 13, 21} {
+			for after, met := 1, true; met; after++ {
 				t.Logf("%d reads fail after read %d", count, after)
 				r := crashed.crash(devicetest.CrashOptions{})
 				d := r.disks["disk0"]
-				reads := refuseReads(d, after, count)
+				failed := d.FailRun(devicetest.Read, after, count)
 				s, err := Open(t.Context(), r.cfg)
-				met = after < reads.Load()
-				d.Observe(nil)
+				met = failed()
 				if d.Heal(); err != nil {
 					s = r.start()
 				}
@@ -69,23 +68,6 @@ func TestStartInOutage(t *testing.T) {
 			}
 		}
 	})
-}
-
-// refuseReads lets count reads of a disk fail after some that succeed. It returns the counter of all reads.
-func refuseReads(d *devicetest.Disk, after, count int64) *atomic.Int64 {
-	var reads atomic.Int64
-	d.Observe(func(op devicetest.Op) {
-		if op.Kind != devicetest.Read {
-			return
-		}
-		switch reads.Add(1) {
-		case after:
-			d.FailRange(devicetest.Read, 0, d.Size(), nil)
-		case after + count:
-			d.Heal()
-		}
-	})
-	return &reads
 }
 
 // TestStartBesideOutage: a disk stops answering when a start needs a leaf, but the log can be read, as if it were on
@@ -120,6 +102,29 @@ func TestStartWithBadFirstPage(t *testing.T) {
 	defer mustClose(t, s)
 	if !s.Volume(1).Meta().Inconsistent {
 		t.Error("the leaf was not given up")
+	}
+}
+
+// TestOutageAtRunTime: a block is not given up while its disk refuses all reads. One bad copy of the superblock is no
+// outage.
+func TestOutageAtRunTime(t *testing.T) {
+	t.Parallel()
+	for refused, want := range map[int64]error{format.PageSize: nil, format.SuperblockArea: ErrOutage} {
+		r := newRig(t, 1, 16<<20)
+		s := r.start()
+		v := mustCreate(t, s, 1, 1)
+		fillNoise(newClient(t, s), new(vol.Seq), 1, 1)
+		l, err := v.locate(0, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		d := r.refusePages(s, l.e.Addr, 2)
+		d.FailRange(devicetest.Read, 0, refused, nil)
+		if _, err := v.GiveUp(t.Context(), 0, l.e.Fingerprint); !errors.Is(err, want) {
+			t.Errorf("the first %d bytes are refused: %v, want %v", refused, err, want)
+		}
+		d.Heal()
+		mustClose(t, s)
 	}
 }
 

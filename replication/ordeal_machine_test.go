@@ -15,6 +15,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/twinsan/twinsan/lsfs"
@@ -37,7 +38,6 @@ type machine struct {
 	doomed   atomic.Bool             // a write or a flush is about to fail
 	damaged  atomic.Bool             // its pool has lost something
 	clogged  atomic.Bool             // damaged segments have kept its pool full
-	glitch   glitch
 
 	mu       sync.Mutex
 	r        *rand.Rand
@@ -167,8 +167,8 @@ func (m *machine) opener(h *hardware) func(path string) (device.Device, error) {
 			if p := m.process(); p != nil && op.Kind != devicetest.Read && m.fuse.Add(-1) == 0 {
 				m.cut(p, powerCut)
 			}
-			if op.Kind == devicetest.Read {
-				m.glitch.count(d)
+			if m.o.outages && op.Kind == devicetest.Read && errors.Is(op.Err, syscall.EIO) {
+				m.o.shaken.Store(true)
 			}
 			if op.Kind == devicetest.Read || op.Kind == devicetest.Write {
 				m.o.traffic.Add(op.Len)

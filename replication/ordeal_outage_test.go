@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strings"
-	"sync"
 	"syscall"
 	"time"
 
@@ -42,7 +41,6 @@ func (m *machine) beginOutage(r *rand.Rand) (end func()) {
 		m.o.logf("node %d: %s answers no %v", m.id, d.Path(), kind)
 		return d.Hold(kind)
 	}
-	m.o.shaken.Store(true)
 	oneIn := 1 << r.IntN(3)
 	if r.IntN(3) == 0 {
 		m.o.logf("node %d: %s refuses one read in %d", m.id, d.Path(), 2*oneIn)
@@ -51,42 +49,11 @@ func (m *machine) beginOutage(r *rand.Rand) (end func()) {
 	}
 	m.o.logf("node %d: %s refuses the reads of one MiB in %d", m.id, d.Path(), oneIn)
 	for at := int64(0); at < d.Size(); at += 1 << 20 {
-		if r.IntN(oneIn) == 0 || at == 0 { // without the first page the errors count as damage
+		if r.IntN(oneIn) == 0 || at == 0 { // without the superblocks the errors count as damage
 			d.FailRange(devicetest.Read, at, at+1<<20, syscall.EIO)
 		}
 	}
 	return d.Heal
-}
-
-// glitch lets a disk refuse all reads for a part of a start.
-type glitch struct {
-	mu         sync.Mutex
-	begin, end int // in so many reads
-	disk       *devicetest.Disk
-}
-
-// count is called after each read of the machine.
-func (g *glitch) count(d *devicetest.Disk) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.begin--; g.begin == 0 {
-		g.disk = d
-		d.FailRange(devicetest.Read, 0, d.Size(), syscall.EIO)
-	}
-	if g.end--; g.end == 0 && g.disk != nil {
-		g.disk.Heal()
-	}
-}
-
-// set ends the glitch, if there is one, and plans the next one. It returns true if there was one.
-func (g *glitch) set(begin, reads int) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	d := g.disk
-	if g.begin, g.end, g.disk = begin, begin+reads, nil; d != nil {
-		d.Heal()
-	}
-	return d != nil
 }
 
 // openInOutage opens the store. In runs with outages half of the starts have a glitch, and are repeated if they fail.
@@ -94,11 +61,11 @@ func (m *machine) openInOutage(c lsfs.Config) (*lsfs.Store, error) {
 	o := m.o
 	if o.outages && !o.calm.Load() && m.draw(2) == 0 {
 		begin, reads := 1+m.draw(16<<m.draw(6)), 2+m.draw(2<<m.draw(8))
-		o.logf("node %d: %d reads will fail after %d of its start", m.id, reads, begin)
-		o.shaken.Store(true)
-		m.glitch.set(begin, reads)
+		d := m.someDisk(m.r)
+		o.logf("node %d: %s will refuse %d reads after %d of its start", m.id, d.Path(), reads, begin)
+		met := d.FailRun(devicetest.Read, begin, reads)
 		store, err := lsfs.Open(o.ctx, c)
-		if met := m.glitch.set(0, 0); err == nil || !met {
+		if d.Heal(); err == nil || !met() {
 			return store, err
 		}
 		o.logf("node %d does not start: %v", m.id, err)

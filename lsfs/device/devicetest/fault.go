@@ -79,6 +79,23 @@ func (d *Disk) FailSome(k Kind, oneIn int, seed uint64) {
 		&fault{kind: k, forever: true, err: unix.EIO, when: func() bool { return rng.IntN(oneIn) == 0 }})
 }
 
+// FailRun lets after operations of a kind succeed, and the next count fail with unix.EIO: a glitch. met says whether
+// one has failed.
+func (d *Disk) FailRun(k Kind, after, count int) (met func() bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	seen := 0
+	d.faults = append(d.faults, &fault{kind: k, forever: true, err: unix.EIO, when: func() bool {
+		seen++
+		return after < seen && seen <= after+count
+	}})
+	return func() bool {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		return after < seen
+	}
+}
+
 // Fail makes every operation of every kind fail with err, nil for unix.EIO, until
 // Heal: a dead device.
 func (d *Disk) Fail(err error) {
