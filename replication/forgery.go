@@ -203,6 +203,7 @@ func (f *forgery) copyChunks(chunks vol.Chunks) error {
 	if err != nil {
 		return err
 	}
+	f.s.expectAgain(again)
 	return f.s.eachChunk(again, copyChunk)
 }
 

@@ -1,32 +1,29 @@
 package replication
 
 import (
-	"encoding/binary"
 	"errors"
-	"fmt"
 
-	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/replication/link"
 	"github.com/twinsan/twinsan/replication/wire"
 	"github.com/twinsan/twinsan/vol"
 )
 
 // forgotten asks the replica which chunks of its copy, or of a snapshot that it is forging, it needs once more because
-// it could not read their metadata (Y18). They count as further work. An older program names none.
+// it could not read their metadata (Y18). An older program names none.
 func (s *resync) forgotten(id vol.ID, blocks uint64) (vol.Chunks, error) {
-	rep, err := s.link.Call(wire.Header{}, wire.Forgotten, binary.LittleEndian.AppendUint64(nil, uint64(id)), nil,
-		s.ctx.Done())
+	s.waits(1, false)
+	chunks, err := askChunks(s.ctx, s.link, wire.Forgotten, id, nil)
 	if errors.Is(err, link.ErrAbsent) {
-		return nil, nil
+		err = nil
 	}
-	if err != nil {
-		return nil, err
-	}
-	chunks, err := parseChunks(rep.Data, lsfs.VolumeBlocksMax)
-	chunks = existing(chunks, blocks)
+	s.waits(-1, err == nil)
+	return existing(chunks, blocks), err
+}
+
+// expectAgain adds chunks that are copied once more to the work.
+func (s *resync) expectAgain(chunks vol.Chunks) {
 	s.chunkWork = chunkBytes
 	s.expect(int64(chunks.Count()) * chunkBytes)
-	return chunks, err
 }
 
 // copyForgotten copies the chunks that the replica's copy has forgotten.
@@ -35,23 +32,12 @@ func (s *resync) copyForgotten(c Copy) error {
 	if err != nil {
 		return err
 	}
+	s.expectAgain(chunks)
 	s.rest.compares(chunks, c.Blocks())
 	return s.copyChunks(c, chunks, true)
 }
 
 // takeForgotten decodes a call of Forgotten, and has it answered.
 func (n *Node) takeForgotten(l *link.Link, h wire.Header, meta []byte) error {
-	if len(meta) != 8 {
-		return fmt.Errorf("%w: id of %d bytes", wire.ErrFrame, len(meta))
-	}
-	id := vol.ID(binary.LittleEndian.Uint64(meta))
-	n.spawn(func() {
-		chunks, err := n.pool.Forgotten(n.ctx, id)
-		if err != nil {
-			l.ReplyError(h, err)
-			return
-		}
-		l.Reply(h, nil, appendChunks(chunks, wire.MaxData))
-	})
-	return nil
+	return n.answerChunks(l, h, meta, func(id vol.ID) (vol.Chunks, error) { return n.pool.Forgotten(n.ctx, id) })
 }

@@ -2,8 +2,6 @@ package replication
 
 import (
 	"context"
-	"encoding/binary"
-	"fmt"
 	"slices"
 
 	"github.com/twinsan/twinsan/lsfs"
@@ -34,12 +32,7 @@ func holesAt(ctx context.Context, l *link.Link, id vol.ID, chunks vol.Chunks) vo
 	if l == nil {
 		return nil
 	}
-	rep, err := l.Call(wire.Header{}, wire.Filled, binary.LittleEndian.AppendUint64(nil, uint64(id)),
-		appendChunks(chunks, wire.MaxData), ctx.Done())
-	if err != nil {
-		return nil
-	}
-	filled, err := parseChunks(rep.Data, lsfs.VolumeBlocksMax)
+	filled, err := askChunks(ctx, l, wire.Filled, id, appendChunks(chunks, wire.MaxData))
 	if err != nil {
 		return nil
 	}
@@ -48,24 +41,19 @@ func holesAt(ctx context.Context, l *link.Link, id vol.ID, chunks vol.Chunks) vo
 
 // takeFilled decodes a call of Filled, and has it answered.
 func (n *Node) takeFilled(l *link.Link, h wire.Header, meta, data []byte) error {
-	if len(meta) != 8 {
-		return fmt.Errorf("%w: id of %d bytes", wire.ErrFrame, len(meta))
-	}
-	id, list := vol.ID(binary.LittleEndian.Uint64(meta)), slices.Clone(data)
-	n.spawn(func() {
-		chunks, err := parseChunks(list, lsfs.VolumeBlocksMax)
+	list := slices.Clone(data)
+	return n.answerChunks(l, h, meta, func(id vol.ID) (vol.Chunks, error) {
 		source := n.sourceOf(id)
 		if source == nil {
 			source = n.pool.Forged(id)
 		}
 		if source == nil {
-			err = link.ErrAbsent
+			return nil, link.ErrAbsent
 		}
+		chunks, err := parseChunks(list, lsfs.VolumeBlocksMax)
 		if err != nil {
-			l.ReplyError(h, err)
-			return
+			return nil, err
 		}
-		l.Reply(h, nil, appendChunks(chunks.Without(holesOf(n.ctx, source, chunks)), wire.MaxData))
+		return chunks.Without(holesOf(n.ctx, source, chunks)), nil
 	})
-	return nil
 }
