@@ -43,30 +43,43 @@ func (v *Volume) allKnown() error {
 		Block: vol.BlockNo(v.forgotten[0].First) << chunkShift}
 }
 
+// noIdentity returns the error for a block whose identity does not exist, and reports it. The unknown blocks of a mixed
+// copy are no news: each attempt of the resync meets them, until it has replaced them. The caller has Store.mu.
+func (v *Volume) noIdentity(bid BID, no vol.BlockNo) error {
+	e := &CorruptError{What: "map", Device: noDevice, BID: bid, Volume: v.id, Block: no, Err: format.ErrInvalid}
+	if bid == unknownBlock && v.mixed() {
+		return e
+	}
+	return v.s.damages.report(e)
+}
+
 // Forgotten returns the chunks that a mixed copy has to get again, because their metadata could not be read during a
 // write. They may reach beyond its end. It may do I/O.
 func (v *Volume) Forgotten(ctx context.Context) (vol.Chunks, error) {
-	var noted vol.Chunks
-	v.s.mu.RLock()
-	if v.mixed() {
-		noted = slices.Clone(v.forgotten)
-	}
-	v.s.mu.RUnlock()
-	var known vol.Chunks
-	for chunk := range noted.All() {
+	for chunk := range v.noted().All() {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		if i := uint64(chunk) << chunkShift; i%format.WordsPerPage == 0 && v.knowsAgain(i) {
-			known = known.Union(leafChunks(i))
+		if i := uint64(chunk) << chunkShift; i%format.WordsPerPage == 0 {
+			v.dropKnown(i)
 		}
 	}
-	return noted.Without(known), nil
+	return v.noted(), nil
 }
 
-// knowsAgain drops the note of the leaf that begins at block first, if that has no unknown blocks any more. An
+// noted returns the notes of a mixed copy.
+func (v *Volume) noted() vol.Chunks {
+	v.s.mu.RLock()
+	defer v.s.mu.RUnlock()
+	if !v.mixed() {
+		return nil
+	}
+	return slices.Clone(v.forgotten)
+}
+
+// dropKnown drops the note of the leaf that begins at block first, if that has no unknown blocks any more. An
 // unreadable leaf may have some.
-func (v *Volume) knowsAgain(first uint64) bool {
+func (v *Volume) dropKnown(first uint64) {
 	s := v.s
 	for {
 		s.mu.Lock()
@@ -80,7 +93,7 @@ func (v *Volume) knowsAgain(first uint64) bool {
 		}
 		s.mu.Unlock()
 		if missing == 0 || s.pg.Fault(missing, false) != nil {
-			return known
+			return
 		}
 	}
 }

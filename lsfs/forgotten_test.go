@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/vol"
 )
 
@@ -50,6 +51,11 @@ func TestForgotten(t *testing.T) {
 	mustName(s.Volume(1).Forgotten, nil)
 	c.must(c.write(1, 2, 512, pattern(2)))
 	mustName(s.Volume(1).Forgotten, vol.ChunksOf(2, 3))
+	reported := s.stats.damage.checksums.Load()
+	mustRefuse(s.Volume(1).Fingerprints(ctx, 600, make([]dedup.Fingerprint, 1)))
+	if n := s.stats.damage.checksums.Load() - reported; n != 0 {
+		t.Errorf("an unknown block counts as %d new corruptions", n)
+	}
 	snapshot := func() *Op { return &Op{Kind: OpSnapshot, Volume: 1, ID: vol.OpID{Epoch: 1, Seq: 3}, Snapshot: 8} }
 	mustRefuse(c.do(snapshot()))
 

@@ -162,8 +162,7 @@ func (v *Volume) tryResolve(rc *readContext, q *lookup) error {
 			continue // the next attempt locates the blocks, so that the first damaged one is reported first
 		}
 		if at == nil {
-			return s.damages.report(&CorruptError{What: "map", Device: noDevice, BID: bid, Volume: v.id,
-				Block: vol.BlockNo(no), Err: format.ErrInvalid})
+			return v.noIdentity(bid, vol.BlockNo(no))
 		}
 		rc.blocks = append(rc.blocks, located{index: i, bid: bid})
 		l := &rc.blocks[len(rc.blocks)-1]
