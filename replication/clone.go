@@ -69,8 +69,7 @@ func (v *Volume) clone(r *Request) error {
 	if src != v && far == nil && src.vouched(read.term) != nil {
 		return ErrNoClone // R1, R3: a clone copies what a read would return
 	}
-	if c := v.copy.replica.Load(); c == nil || !c.AdmitClone(start, src.id, from, uint32(count)) ||
-		!v.space.othersHaveRoom() {
+	if !v.space.mayClone(start, src, from, uint32(count)) {
 		return ErrNoClone // if there is really no room, the copy by data is refused, too
 	}
 	w := v.node.works.get(0)

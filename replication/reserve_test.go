@@ -106,8 +106,12 @@ func TestReserveAgainstQueue(t *testing.T) {
 // free these blocks. So the copy needs room in the owner's pool and in the replica's. Zeros need none.
 func TestReserveAgainstDuplicates(t *testing.T) {
 	t.Parallel()
-	for short, spare := range map[NodeID]int64{1: 2 << 20, 2: 2<<20 + roomMargin} {
-		t.Run(fmt.Sprint("node ", short, " is short of room"), func(t *testing.T) {
+	for _, x := range []struct {
+		op    RequestOp
+		short NodeID
+		spare int64
+	}{{OpWrite, 1, 3 << 20}, {OpWrite, 2, 3<<20 + roomMargin}, {OpClone, 1, 3 << 20}, {OpClone, 2, 3<<20 + roomMargin}} {
+		t.Run(fmt.Sprintf("operation %d, node %d is short of room", x.op, x.short), func(t *testing.T) {
 			t.Parallel()
 			b := newBench(t)
 			a, c := b.pair(16 << 20)
@@ -120,8 +124,8 @@ func TestReserveAgainstDuplicates(t *testing.T) {
 				}
 			}
 			for _, n := range []*testNode{a, c} {
-				if n.self == short {
-					n.reserveAllBut(spare)
+				if n.self == x.short {
+					n.reserveAllBut(x.spare)
 				} else {
 					n.reserveAllBut(64 << 20)
 				}
@@ -130,12 +134,16 @@ func TestReserveAgainstDuplicates(t *testing.T) {
 				_, room, _ := a.Peer(2)
 				return room <= c.freeRoom()
 			})
-			const each = 64 << 10
-			off, err := 0, error(nil)
-			for ; off < len(data) && err == nil; off += each {
-				err = a.do(&Request{Op: OpWrite, Off: uint64(off), Len: each, Data: data[off : off+each]})
+			const each = 1 << 20
+			off, err := uint64(0), error(nil)
+			for ; off < uint64(len(data)) && err == nil; off += each {
+				r := &Request{Op: x.op, Off: off, Len: each, Source: 2, SourceOff: off}
+				if x.op == OpWrite {
+					r.Data = data[off : off+each]
+				}
+				err = a.do(r)
 			}
-			if !errors.Is(err, ErrNoSpace) || off < 1<<20 {
+			if !errors.Is(err, ErrNoSpace) && !errors.Is(err, ErrNoClone) || off <= each {
 				t.Errorf("the copy ends after %d bytes: %v", off, err)
 			}
 			a.write(t, 15<<20, make([]byte, 1<<20))

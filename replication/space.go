@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync/atomic"
 
+	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/replication/wire"
 	"github.com/twinsan/twinsan/vol"
 )
@@ -51,6 +52,19 @@ func (s *space) mayUnmap(start vol.BlockNo, count uint32) bool {
 	}))
 }
 
+// mayClone returns true if the pool of every member can take a clone. A reserved source cannot free the cloned blocks
+// any more, so they take room from a volume that is not reserved.
+func (s *space) mayClone(start vol.BlockNo, source *Volume, from vol.BlockNo, count uint32) bool {
+	c, src := s.copy.Load(), source.copy.replica.Load()
+	if c == nil || !c.AdmitClone(start, source.id, from, count) {
+		return false
+	}
+	if src != nil && src.Reserved() && !c.Reserved() {
+		return s.othersTake(int64(lsfs.ReservedBytes(uint64(count))))
+	}
+	return s.othersHaveRoom()
+}
+
 // mayChangeState returns true if this node's pool can take a change of the ordered state.
 func (s *space) mayChangeState() bool {
 	c := s.copy.Load()
@@ -85,15 +99,29 @@ func (s *space) fits(w *work) bool {
 		s.holds(c, start, count, func() bool { return !c.Kept(start, count) && !c.Grows(start, w.op.Blocks) })
 }
 
-// othersTake charges the pools of the other members with new data, and returns true if all have room for it.
+// othersTake charges the pools of the other members with new data and returns true, if all have room for it.
 func (s *space) othersTake(bytes int64) bool {
-	peers, need, room := *s.peers.Load(), bytes+s.works.used.Load()+roomMargin, true
+	if !s.othersHave(bytes + s.works.used.Load() + roomMargin) {
+		return false
+	}
+	peers := *s.peers.Load()
 	for _, id := range *s.members.Load() {
-		if p := peers[id]; p != nil && p.room.Add(-bytes) < need {
-			room = false
+		if p := peers[id]; p != nil {
+			p.room.Add(-bytes)
 		}
 	}
-	return room
+	return true
+}
+
+// othersHave returns true if the pool of every other member has so many free bytes.
+func (s *space) othersHave(bytes int64) bool {
+	peers := *s.peers.Load()
+	for _, id := range *s.members.Load() {
+		if p := peers[id]; p != nil && p.room.Load() < bytes {
+			return false
+		}
+	}
+	return true
 }
 
 // holds returns the result of ok, which judges a change of a range by the metadata in RAM and assumes the worst of the
@@ -119,16 +147,8 @@ func (s *space) still(w *work) error {
 // othersHaveRoom returns true if the pool of every other member has some room for metadata: a clone
 // needs 34 pages of the map and some of identities.
 func (s *space) othersHaveRoom() bool {
-	if c := s.copy.Load(); c != nil && c.Reserved() {
-		return true
-	}
-	need := s.works.used.Load() + roomMargin
-	for _, id := range *s.members.Load() {
-		if p := (*s.peers.Load())[id]; p != nil && p.room.Load() < need {
-			return false
-		}
-	}
-	return true
+	c := s.copy.Load()
+	return c != nil && c.Reserved() || s.othersHave(s.works.used.Load()+roomMargin)
 }
 
 // ample returns true if no write of the volume needs the room of the blocks that it replaces, in any pool. own is the
@@ -141,17 +161,7 @@ func (s *space) ample(own uint64) bool {
 // othersKeepSnapshot returns true if the pools of the other members have room for a snapshot of the
 // volume, in addition to the room that they keep for the volume.
 func (s *space) othersKeepSnapshot(c Copy) bool {
-	if !c.Reserved() {
-		return true
-	}
-	need := c.SnapshotTakes()
-	peers := *s.peers.Load()
-	for _, id := range *s.members.Load() {
-		if p := peers[id]; p != nil && p.room.Load() < need {
-			return false
-		}
-	}
-	return true
+	return !c.Reserved() || s.othersHave(c.SnapshotTakes())
 }
 
 // admit returns room, and counts a refusal if it is false.
