@@ -24,7 +24,7 @@ func (v *Volume) Admit(start vol.BlockNo, blocks []dedup.Block) bool {
 	if full := s.reserved.full.Load(); full > 0 && over+full+int64(len(blocks))*reservedBlock > 0 {
 		if !v.Reserved() {
 			over += s.kept()
-		} else if over -= s.slack / 2; over > 0 && s.shortOfKept(0) <= s.slack/2 {
+		} else if over -= s.slack / 2; over > 0 && unpromised(s) >= -s.slack/2 {
 			over = 0 // the room that is kept is still there, and holds whatever is queued
 		}
 	}

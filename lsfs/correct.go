@@ -3,6 +3,7 @@ package lsfs
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/twinsan/twinsan/lsfs/format"
@@ -17,6 +18,17 @@ type wrongCount struct {
 	page       uint32
 	have, want uint32
 	ended      bool // the identity does not exist
+}
+
+// String describes the correction.
+func (w wrongCount) String() string {
+	switch {
+	case w.page != 0:
+		return fmt.Sprintf("page %d of identities cannot be read, and no map names any of them: it is given up", w.page)
+	case w.bid == 0:
+		return fmt.Sprintf("segment %d counted %d live bytes, holds %d", w.segment, w.have, w.want)
+	}
+	return fmt.Sprintf("identity %d counted %d references, the maps hold %d", w.bid, w.have, w.want)
 }
 
 // ofIdentity says whether the counter is the references of an identity.

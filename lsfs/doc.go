@@ -47,6 +47,7 @@
 //	leaves.go sharing.go shed.go shedscan.go changed.go  maps that share pages: making, freeing and comparing them
 //	family.go, familyscan.go     copies of a leaf that share its references
 //	gaps.go unreadable.go correct.go  going on without unreadable metadata; correcting counters
+//	mapcount.go                  counts the mapped blocks of a volume anew, while operations go on
 //	forgotten.go                 blocks that a mixed copy has to get again
 //	outage.go startoutage.go     a disk that refuses reads for a while
 //	queue.go committer.go        queued operations and tasks, and the role that commits them

@@ -118,7 +118,7 @@ func (s *state) shareLeaf(v *Volume, i uint64, leaf uint32) bool {
 	s.pg.SetParents(leaf, parents+1)
 	s.refs.share()
 	s.pg.PutLeaf(&v.mapTree, i, leaf)
-	v.addMapped(i, int64(s.pg.Count(leaf)))
+	v.addLeaf(i, leaf, 1)
 	if old != 0 {
 		s.leaveLeaf(v, i, old)
 	}
@@ -136,7 +136,7 @@ func (s *state) dropLeaf(v *Volume, i uint64) {
 // leaveLeaf removes the parent through which block i of v led to a leaf. If it was the last one, the leaf is
 // resident, and is dropped together with the references of its words.
 func (s *state) leaveLeaf(v *Volume, i uint64, leaf uint32) {
-	v.addMapped(i, -int64(s.pg.Count(leaf)))
+	v.addLeaf(i, leaf, -1)
 	if parents := s.pg.Parents(leaf); parents > 1 {
 		s.pg.SetParents(leaf, parents-1)
 		return

@@ -3,7 +3,6 @@ package lsfs
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/twinsan/twinsan/lsfs/disks"
@@ -31,6 +30,7 @@ type refCheck struct {
 
 	blind   bool // some identities cannot be read
 	cramped bool // there is no room to correct harmless counts, so they are not listed
+	erred   bool // some counter was corrected
 }
 
 // refStore is what counting references needs of the store.
@@ -44,6 +44,7 @@ type refStore interface {
 		f func(v vol.ID, first uint64, leaf uint32, data []byte)) error
 	watchRefs(r *refPass)
 	correctCounts(ctx context.Context, wrong []wrongCount) (corrected, error)
+	recountMapped(ctx context.Context, throttle readThrottle) (wrong []string, whole bool, err error)
 	checkpoint() error
 	yield(y *yielding, worked time.Duration, stop <-chan struct{})
 	health
@@ -56,6 +57,8 @@ const (
 	windowLeast = 64 << 20
 	// wrongMax bounds the wrong counts that one comparison lists; the next one finds the rest.
 	wrongMax = 100_000
+	// checksMax bounds the checks that one pass adds for doubtful counters.
+	checksMax = 3
 	// correctedTold bounds the events of one correction; the log lists all.
 	correctedTold = 16
 )
@@ -79,7 +82,33 @@ func (k *refCheck) references(ctx context.Context) error {
 			_, err = k.prove(ctx, 0) // now the cleaner makes room
 		}
 	}
+	if err == nil && k.pass.recounting() {
+		err = k.recount(ctx)
+	}
 	return err
+}
+
+// recount ends the doubt that counters are too high, if one more check finds nothing to correct. The first check does
+// not suffice: it skips the identities that change meanwhile, and overwriting is what leaves them behind.
+func (k *refCheck) recount(ctx context.Context) error {
+	for range checksMax {
+		k.erred = false
+		k.pass.at(0, donePages)
+		right, err := k.prove(ctx, 0)
+		if err != nil {
+			return err
+		}
+		wrong, whole, err := k.core.recountMapped(ctx, k.pass.throttle)
+		k.tell(wrong)
+		if err != nil || !right || !whole || k.cramped {
+			return err
+		}
+		if !k.erred {
+			k.pass.recounted()
+			break
+		}
+	}
+	return nil
 }
 
 // prove checks the identities from a slot to the present end. right means that it has checked all identities, and that
@@ -262,19 +291,22 @@ func (k *refCheck) correct(ctx context.Context, wrong []wrongCount) (corrected, 
 		k.dead(suspect{bid: b, nowhere: true})
 		k.pass.pin(true)
 	}
-	k.pass.note(func(r *ScrubResult) { r.Counters += uint64(len(done.wrong)) })
+	told := make([]string, len(done.wrong))
 	for i, w := range done.wrong {
-		what := fmt.Sprintf("identity %d counted %d references, the maps hold %d", w.bid, w.have, w.want)
-		if w.page != 0 {
-			what = fmt.Sprintf("page %d of identities cannot be read, and no map names any of them: it is given up",
-				w.page)
-		} else if w.bid == 0 {
-			what = fmt.Sprintf("segment %d counted %d live bytes, holds %d", w.segment, w.have, w.want)
-		}
+		told[i] = w.String()
+	}
+	k.tell(told)
+	return done, err
+}
+
+// tell counts and reports corrections.
+func (k *refCheck) tell(corrections []string) {
+	k.erred = k.erred || len(corrections) > 0
+	k.pass.note(func(r *ScrubResult) { r.Counters += uint64(len(corrections)) })
+	for i, what := range corrections {
 		k.news.Warn("counter corrected", "what", what)
 		if i < correctedTold {
 			k.news.event(Event{Code: "counter-corrected", Text: what})
 		}
 	}
-	return done, err
 }

@@ -21,6 +21,8 @@ type countedStore struct {
 	corrections [][]wrongCount
 	checkpoints int
 	yields      int
+	watched     *refPass
+	walked      func() // called after each walk of the maps, if set
 }
 
 func (c *countedStore) entriesAt(i uint64, f func([]byte, uint64)) (uint64, uint32, error) {
@@ -45,10 +47,17 @@ func (c *countedStore) eachCountedLeaf(_ context.Context, _ readThrottle, skip f
 	if !skip(7) {
 		f(1, 0, 7, c.leaf[:])
 	}
+	if c.walked != nil {
+		c.walked()
+	}
 	return nil
 }
 
-func (c *countedStore) watchRefs(*refPass) {}
+func (c *countedStore) watchRefs(r *refPass) { c.watched = r }
+
+func (c *countedStore) recountMapped(context.Context, readThrottle) ([]string, bool, error) {
+	return nil, true, nil
+}
 
 func (c *countedStore) yield(*yielding, time.Duration, <-chan struct{}) { c.yields++ }
 
@@ -67,6 +76,38 @@ func (c *countedStore) correctCounts(_ context.Context, wrong []wrongCount) (don
 func (c *countedStore) checkpoint() error { c.checkpoints++; return nil }
 func (c *countedStore) Failure() error    { return nil }
 
+// check returns a check of the store's references.
+func (c *countedStore) check(t *testing.T, event func(Event)) *refCheck {
+	segs, err := disks.New(new(sync.RWMutex), nil, 0, format.SegmentMin)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { segs.Close() })
+	pass := &scrubPass{interval: time.Hour, full: true, failure: c.Failure, live: func() int64 { return 0 }}
+	return &refCheck{core: c, pass: pass, segs: segs, doubts: &doubts{}, lost: &lostList{}, dead: func(suspect) {},
+		news: news{slog.New(slog.DiscardHandler), event}, most: wrongMax}
+}
+
+// TestRecount: a count that is too high changes during the first check, which therefore skips it. A pass with doubts
+// finds it all the same.
+func TestRecount(t *testing.T) {
+	c := &countedStore{}
+	format.PutEntry(format.EntryAt(c.page[:], 1), &format.Entry{Addr: format.MakeAddr(1, 4096), Refs: 2, Len: 9})
+	format.PutWord(c.leaf[:], 0, 1)
+	c.walked = func() {
+		c.watched.touch(1)
+		c.walked = nil
+	}
+	k := c.check(t, func(Event) {})
+	k.pass.state.Recount = true
+	if err := k.references(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if refs := format.EntryRefs(format.EntryAt(c.page[:], 1)); refs != 1 || k.pass.recounting() {
+		t.Errorf("%d references, in doubt: %t", refs, k.pass.recounting())
+	}
+}
+
 // TestRefCheckAlone: a count that is too low stops the reuse of space until a second look finds all counts right; one that
 // is too high is corrected.
 func TestRefCheckAlone(t *testing.T) {
@@ -80,15 +121,8 @@ func TestRefCheckAlone(t *testing.T) {
 		format.PutWord(c.leaf[:], i, b)
 	}
 	var events []string
-	segs, err := disks.New(new(sync.RWMutex), nil, 0, format.SegmentMin)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer segs.Close()
-	pass := &scrubPass{interval: time.Hour, full: true, failure: c.Failure, live: func() int64 { return 0 }}
-	d := &doubts{}
-	k := &refCheck{core: c, pass: pass, segs: segs, doubts: d, lost: &lostList{}, dead: func(suspect) {},
-		news: news{slog.New(slog.DiscardHandler), func(e Event) { events = append(events, e.Code) }}, most: wrongMax}
+	k := c.check(t, func(e Event) { events = append(events, e.Code) })
+	pass, d := k.pass, k.doubts
 	if err := k.references(t.Context()); err != nil {
 		t.Fatal(err)
 	}

@@ -6,7 +6,7 @@ import "context"
 // mapped blocks to what the maps say, and closes the pool with a checkpoint. It returns how many counters were wrong.
 // If a map cannot be read it changes nothing: then no count can be trusted.
 func RepairCounters(ctx context.Context, c Config) (corrected uint64, err error) {
-	c.ScrubInterval, c.ScrubFrom = -1, ScrubState{}
+	c.ScrubInterval, c.ScrubFrom = -1, ScrubState{Recount: true}
 	s, err := Open(ctx, c)
 	if err != nil {
 		return 0, err
@@ -22,25 +22,5 @@ func RepairCounters(ctx context.Context, c Config) (corrected uint64, err error)
 	if err := s.rooms().phases.refs.references(ctx); err != nil {
 		return 0, err
 	}
-	return s.Scrub().Current.Counters + (core{s}).recount(), s.checkpoint()
-}
-
-// recount corrects the number of mapped blocks of each volume and snapshot. Nothing else may run meanwhile.
-func (c core) recount() (corrected uint64) {
-	_ = c.atRest(func(st *resting) error { // a store that has stopped corrects nothing
-		k := newChecker(c, st)
-		for _, v := range k.core.holders() {
-			mapped, annex := k.count(v, nameOf(v))
-			if v.deleting || k.r.Count > 0 || mapped == v.mapped && annex == v.annex {
-				continue
-			}
-			c.mu.Lock()
-			v.setMapped(mapped, annex)
-			c.mu.Unlock()
-			c.ckpt.changed.Store(true)
-			corrected++
-		}
-		return nil
-	})
-	return corrected
+	return s.Scrub().Current.Counters, s.checkpoint()
 }

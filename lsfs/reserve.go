@@ -55,11 +55,11 @@ func (v *Volume) yields() bool { return v.s.reserved.full.Load() > 0 && !v.Reser
 // does no I/O.
 func (v *Volume) Encroaches(bytes int64) bool {
 	s, add := v.s, bytes/dedup.BlockSize*reservedBlock
-	return v.yields() && s.usable.Load() < s.charged()+add+s.reserved.full.Load() && s.shortOfKept(add) > 0
+	return v.yields() && s.usable.Load() < s.charged()+add+s.reserved.full.Load() && unpromised(s) < add
 }
 
-// shortOfKept returns how much the pool would lack of the room that it keeps, with so many bytes more in it.
-func (s *Store) shortOfKept(add int64) int64 { return s.charged() + add + s.kept() - s.usable.Load() }
+// unpromised returns the room that is neither in use nor kept. It is negative if the pool lacks room that it keeps.
+func unpromised(s *Store) int64 { return s.usable.Load() - s.charged() - s.kept() }
 
 func (r *reservations) has(id vol.ID) bool {
 	sizes := r.sizes.Load()

@@ -24,6 +24,9 @@ import (
 // scrubAgain is the time until the next pass if the last one left the store unable to free space.
 const scrubAgain = time.Hour
 
+// recountBackoff multiplies the pauses between passes that cannot prove doubtful counters: the damage may last.
+const recountBackoff = 4
+
 // Progress of a pass, from 0 to 1, at the end of a phase: reading blocks is nearly all of it.
 const (
 	donePages      = 0.04
@@ -49,6 +52,8 @@ type scrubber struct {
 	cancel  context.CancelFunc
 	begun   time.Time // start of the pass, or of the part that this process does
 	begunAt float64   // progress at that time
+
+	recountIn time.Duration // pause after a pass that could not prove doubtful counters
 }
 
 func (k *scrubber) init(c *Config, failure func() error, live func() int64) {
@@ -107,7 +112,7 @@ func (k *scrubber) status(lost []Place) ScrubStatus {
 	defer k.mu.Unlock()
 	st := ScrubStatus{ScrubState: k.state, Running: k.asked || k.running && !k.state.Stopped, FullSpeed: k.full,
 		Done: k.done, Reclaim: !k.doubts.low.Load()}
-	st.Lost = lost
+	st.Lost, st.Recount = lost, st.Recount || k.doubts.high.Load()
 	if k.running && k.done > k.begunAt {
 		took := k.now().Sub(k.begun)
 		st.Left = time.Duration(float64(took) / (k.done - k.begunAt) * (1 - k.done))
@@ -120,12 +125,15 @@ func (k *scrubber) status(lost []Place) ScrubStatus {
 
 // due returns the time at which the next pass begins. The caller has k.mu.
 func (k *scrubber) due() time.Time {
-	if k.state.Phase != ScrubIdle || k.doubts.high.Load() || k.doubts.low.Load() && !k.passed {
+	if k.state.Phase != ScrubIdle || k.doubts.high.Load() || (k.doubts.low.Load() || k.state.Recount) && !k.passed {
 		return k.now()
 	}
 	next := k.state.Last.Started.Add(k.interval)
 	if again := k.state.Last.Finished.Add(scrubAgain); k.doubts.low.Load() && again.Before(next) {
-		return again
+		next = again
+	}
+	if again := k.state.Last.Finished.Add(k.recountIn); k.state.Recount && again.Before(next) {
+		next = again
 	}
 	return next
 }
@@ -183,7 +191,7 @@ func (k *scrubber) run(ctx context.Context) error {
 		k.state.Current = ScrubResult{Started: k.now()}
 		k.begin()
 		k.begunAt = 0
-		k.doubts.high.Store(false)
+		k.state.Recount = k.doubts.high.Swap(false) || k.state.Recount
 	}
 	from, next := k.state.Phase, k.state.Next
 	k.mu.Unlock()
@@ -209,6 +217,9 @@ func (k *scrubber) run(ctx context.Context) error {
 	k.state.Last, k.state.Phase, k.state.Next, k.done = *r, ScrubIdle, 0, 1
 	last := *r
 	k.passed = true
+	if k.recountIn = min(max(retryEvery, recountBackoff*k.recountIn), k.interval); !k.state.Recount {
+		k.recountIn = 0
+	}
 	k.mu.Unlock()
 	if last.Damaged > 0 || last.Counters > 0 {
 		k.news.event(Event{Code: "scrub",

@@ -54,6 +54,20 @@ func (k *scrubPass) next() uint64 {
 	return k.state.Next
 }
 
+// recounting says whether this pass has to prove doubtful counters.
+func (k *scrubPass) recounting() bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.state.Recount
+}
+
+// recounted ends that doubt.
+func (k *scrubPass) recounted() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.state.Recount = false
+}
+
 // pin says whether the phase has findings that are only in RAM. Meanwhile at does not change the place at which the
 // phase goes on, so that it finds them again after an interruption.
 func (k *scrubPass) pin(pinned bool) {

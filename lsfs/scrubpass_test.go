@@ -110,6 +110,23 @@ func TestScrubDueWhileHalted(t *testing.T) {
 	})
 }
 
+// TestScrubDueWhileDoubtful: doubtful counters make a pass due at once after a start. Passes that cannot prove them
+// follow after ever longer pauses.
+func TestScrubDueWhileDoubtful(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		k := bareScrubber()
+		k.state.Recount, k.state.Last = true, ScrubResult{Started: time.Now(), Finished: time.Now()}
+		for _, want := range []time.Duration{0, time.Minute, 4 * time.Minute, 16 * time.Minute, time.Hour, time.Hour} {
+			if wait := time.Until(k.status(nil).NextPass); wait != want {
+				t.Errorf("a pass is due in %v, want %v", wait, want)
+			}
+			if err := k.run(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+		}
+	})
+}
+
 // TestRetryDuringPass: lost blocks are looked for each minute, while a pass runs too.
 func TestRetryDuringPass(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -35,7 +35,7 @@ type ScrubResult struct {
 	Damaged  uint64    `json:"damaged"`  // damaged blocks, pages, headers and superblocks
 	Repaired uint64    `json:"repaired"` // of the damaged ones
 	Lost     uint64    `json:"lost"`     // of the damaged ones: no intact copy was in reach
-	Counters uint64    `json:"counters"` // reference counts and live bytes that were corrected
+	Counters uint64    `json:"counters"` // counts of references, mapped blocks and live bytes that were corrected
 }
 
 // ScrubState is what must survive a restart, so that a pass can go on and lost blocks stay known.
@@ -45,6 +45,8 @@ type ScrubState struct {
 	Stopped bool        `json:"stopped"`
 	Current ScrubResult `json:"current"`
 	Last    ScrubResult `json:"last"` // the last finished pass
+	// Recount: changes have gone on without unreadable metadata, and no pass has proven all counters since.
+	Recount bool `json:"recount,omitempty"`
 	// Lost lists places of blocks whose content no node in reach had when it was last looked for: only places that the
 	// store came across, and at most 4096.
 	Lost []Place `json:"lost,omitempty"`

@@ -5,6 +5,8 @@ package lsfs
 type totals struct {
 	mapped int64 // blocks, with those of annexes
 	old    int   // trees that rollbacks have left behind
+
+	counting *mapCount // nil: no map is being counted
 }
 
 // count adds a volume or snapshot (sign is 1), or takes it away (-1).
@@ -23,10 +25,14 @@ func (s *state) enlist(v *Volume) {
 func (v *Volume) setMapped(mapped, annex uint64) {
 	v.s.reserved.totals.mapped += int64(mapped+annex) - int64(v.mapped+v.annex)
 	v.mapped, v.annex = mapped, annex
+	if t := &v.s.reserved.totals; t.counting != nil && t.counting.v == v {
+		t.counting = nil // the map may be another one now
+	}
 }
 
 // addMapped adds n, which may be negative, to the number of mapped blocks that includes block i.
 func (v *Volume) addMapped(i uint64, n int64) {
+	v.s.reserved.totals.counting.add(v, i, n)
 	counter := &v.mapped
 	if uint64(AnnexStart) <= i {
 		counter = &v.annex
@@ -34,6 +40,15 @@ func (v *Volume) addMapped(i uint64, n int64) {
 	n = max(n, -int64(*counter))
 	*counter += uint64(n)
 	v.s.reserved.totals.mapped += n
+}
+
+// addLeaf adds the blocks of the leaf of block i to the mapped ones (sign is 1), or takes them away (-1). If the leaf
+// could not be read, a scrub has to count them.
+func (v *Volume) addLeaf(i uint64, leaf uint32, sign int64) {
+	if !v.s.pg.Counted(leaf) {
+		v.s.doubts.high.Store(true)
+	}
+	v.addMapped(i, sign*int64(v.s.pg.Count(leaf)))
 }
 
 // setOld sets the trees of a volume that rollbacks have left behind.

@@ -655,8 +655,8 @@ func TestUnreadableChanged(t *testing.T) {
 		missed := s.loading.missed
 		// It opens again, too, with the same.
 		r = r.crash(devicetest.CrashOptions{})
+		r.cfg.ScrubInterval, r.cfg.ScrubFrom.Recount = -1, s.Scrub().Recount
 		mustClose(t, s)
-		r.cfg.ScrubInterval = -1
 		s = r.start()
 		if s.loading.missed {
 			t.Error("the next start had to do without metadata, too")
@@ -696,10 +696,6 @@ func TestUnreadableChanged(t *testing.T) {
 		if !s.Scrub().Reclaim {
 			t.Errorf("%+v", s.Scrub())
 		}
-		for _, v := range s.volumes {
-			v.setMapped(0, 0)
-		}
-		(core{s}).recount()
 		w.mustMatch(t, s)
 		mustClose(t, s)
 	})

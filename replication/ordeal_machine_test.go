@@ -42,7 +42,7 @@ type machine struct {
 	mu       sync.Mutex
 	r        *rand.Rand
 	hardware *hardware
-	lost     []lsfs.Place // as the last process has noted them; only in runs with outages
+	scrub    lsfs.ScrubState // what the last process has left to do; only in runs with outages
 }
 
 // hardware is what outlives a process. machine.mu guards it.
@@ -190,7 +190,7 @@ func (m *machine) config() (lsfs.Config, *hardware) {
 		L1Bytes: 1 << 20 << r.IntN(4), MetadataBytes: 8 << 20, IndexBytes: 64 << 10 << r.IntN(5),
 		CheckpointBytes: 256 << 10 << r.IntN(6), ColdAfter: time.Second << r.IntN(10), Discard: r.IntN(2) == 0,
 		Catalogue: m.catalogue, MergeInterval: 3 * time.Second, RootVersion: format.RootOfGroups,
-		ScrubFrom: lsfs.ScrubState{Lost: m.lost}}
+		ScrubFrom: m.scrub}
 	if m.o.raised.Load() && r.IntN(2) == 0 { // else the node learns the level after its start
 		c.RootVersion = format.RootVersion
 	}
@@ -336,9 +336,9 @@ func (m *machine) end() {
 		time.Sleep(10 * time.Millisecond)
 	}
 	if m.o.outages {
-		lost := p.store.Scrub().Lost
+		scrub := p.store.Scrub()
 		m.mu.Lock()
-		m.lost = lost
+		m.scrub = lsfs.ScrubState{Lost: scrub.Lost, Recount: scrub.Recount}
 		m.mu.Unlock()
 	}
 	m.o.stop(m.id, p.testNode)

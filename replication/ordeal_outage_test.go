@@ -4,9 +4,8 @@ package replication
 
 import (
 	"flag"
-	"fmt"
 	"math/rand/v2"
-	"strings"
+	"slices"
 	"syscall"
 	"time"
 
@@ -28,6 +27,12 @@ func (o *ordeal) interrupt(r *rand.Rand) {
 		}
 	}
 	pause(o.ctx, 5*time.Minute)
+	recounts := func(p *process) bool { return p.store.Scrub().Recount }
+	for end := time.Now().Add(30 * time.Minute); slices.ContainsFunc(o.running(), recounts) && pause(o.ctx, time.Second); {
+		if time.Now().After(end) {
+			o.failf("a pool still doubts its counters")
+		}
+	}
 	o.logf("no harm of the outages may be left")
 	o.shaken.Store(false)
 }
@@ -72,29 +77,4 @@ func (m *machine) openInOutage(c lsfs.Config) (*lsfs.Store, error) {
 		c, _ = m.config() // the failed start may have recorded its disks
 	}
 	return lsfs.Open(o.ctx, c)
-}
-
-// leaked returns true for a reference count that is too high. It waits for the next scrub if it has changed during the
-// last one, if that one met an outage, or if the node has restarted before a scrub began.
-func leaked(f lsfs.Finding) bool {
-	var slot, counted, named int
-	_, err := fmt.Sscanf(f.Text, "identity %d counts %d references, %d map entries", &slot, &counted, &named)
-	return err == nil && named < counted
-}
-
-// checkAfterScrub lets a scrub correct the counts of a store, and checks it.
-func (o *ordeal) checkAfterScrub(p *process) (*lsfs.Report, error) {
-	o.logf("node %d scrubs for counts that are too high", p.self)
-	o.shaken.Store(true) // else a correction is a violation
-	defer o.shaken.Store(false)
-	p.store.StartScrub(true)
-	if err := p.store.WaitScrub(o.ctx); err != nil {
-		return nil, err
-	}
-	return p.store.Check(o.ctx)
-}
-
-// miscounted returns true for a wrong number of mapped blocks. That stays when a map has dropped an unread page.
-func miscounted(f lsfs.Finding) bool {
-	return f.Kind == lsfs.FoundCounter && strings.Contains(f.Text, " maps ")
 }

@@ -420,11 +420,8 @@ func (o *ordeal) compareCopies() {
 			continue
 		}
 		report, err := p.store.Check(o.ctx)
-		if err == nil && o.outages && slices.ContainsFunc(report.Problems, leaked) {
-			report, err = o.checkAfterScrub(p)
-		}
 		if err != nil || slices.ContainsFunc(report.Problems, func(f lsfs.Finding) bool {
-			return !(f.Kind == lsfs.FoundLost && o.alone || miscounted(f) && o.outages)
+			return f.Kind != lsfs.FoundLost || !o.alone
 		}) {
 			o.failf("check of node %d: %v, %+v", p.self, err, report)
 		}

@@ -175,7 +175,7 @@ func (n *Node) startWorkers() {
 	n.sweeper = n.work(sweepEvery, n.sweep)
 	d := &drainer{mover: n.mover, journal: n.journal}
 	n.drainer = n.work(time.Second, d.drain)
-	saved := n.store.Scrub().ScrubState
+	saved := pool.ReadScrub(n.config.DataDir)
 	n.work(scrubSaveEvery, func(context.Context) { n.saveScrub(&saved) })
 	n.disks.history.Store(pool.ReadHistory(n.config.DataDir))
 	n.work(pool.HistoryEvery, func(context.Context) { n.note(time.Now()) })
