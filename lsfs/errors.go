@@ -35,8 +35,8 @@ var (
 	ErrReferences = errors.New("a block has no room for another reference")
 	// ErrSnapshots: the pool has as many snapshots as it can have (SnapshotsMax).
 	ErrSnapshots = errors.New("the pool has no room for another snapshot")
-	// ErrOutage: a disk has just begun to refuse all reads. Its blocks may be intact.
-	ErrOutage = errors.New("a disk refuses all reads, which may pass")
+	// ErrOutage: a disk has just begun to refuse all reads, or some at random. Its blocks may be intact.
+	ErrOutage = errors.New("a disk refuses reads everywhere, which may pass")
 	// ErrClosed: the store is closed or closing.
 	ErrClosed = errors.New("the store is closed")
 	// ErrNotFound: no stored block has the fingerprint.

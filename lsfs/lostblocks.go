@@ -83,6 +83,8 @@ func (v *Volume) GiveUp(ctx context.Context, no vol.BlockNo, fp dedup.Fingerprin
 		return true, nil
 	case s.damages.mayPass(l.e.Addr.Segment()):
 		return false, ErrOutage
+	case !l.e.Lost() && v.intactNow(no):
+		return true, nil // an outage has ended before the disk was probed
 	}
 	if err := (core{s}).markDamaged(&l); err != nil {
 		return false, err
@@ -96,6 +98,24 @@ func (v *Volume) GiveUp(ctx context.Context, no vol.BlockNo, fp dedup.Fingerprin
 		err = nil // the intact copy is in the cache, so the block can be read
 	}
 	return true, err
+}
+
+// intactNow reads a block once more from its disk, and verifies it.
+func (v *Volume) intactNow(no vol.BlockNo) bool {
+	s, held := v.s, false
+	l, _ := v.locate(no, func(_ BID, e *format.Entry) {
+		if held = s.segs.Valid(e.Addr, uint32(e.Len)); held {
+			s.segs.Hold(e.Addr)
+		}
+	})
+	if !held {
+		return false
+	}
+	defer s.segs.LetGo(l.e.Addr)
+	p := newProver(s.segs, s.reads, s.cfg.Key, s.news.Logger)
+	defer p.close()
+	_, err := p.read(&l)
+	return err == nil
 }
 
 // markDamaged marks the identity of a damaged block as lost. The log has no record of its own for this: the mark is a

@@ -2,7 +2,6 @@ package lsfs
 
 import (
 	"errors"
-	"slices"
 	"sync"
 	"time"
 
@@ -11,8 +10,8 @@ import (
 	"github.com/twinsan/twinsan/lsfs/format"
 )
 
-// outage follows a disk that refuses all reads. Its cable may only be loose, so at first its data does not count as
-// damaged: the refetcher leaves it alone, and GiveUp refuses. One disk is followed at a time.
+// outage follows a disk that refuses all reads, or some at random. Its cable may only be loose, so at first its data
+// does not count as damaged: the refetcher leaves it alone, and GiveUp refuses. One disk is followed at a time.
 type outage struct {
 	mu      sync.Mutex
 	disk    *disks.Disk // nil: there is no outage
@@ -28,7 +27,7 @@ func (o *outage) suspect(d *disks.Disk) {
 	o.mu.Lock()
 	known, began := o.disk != nil, time.Now()
 	o.mu.Unlock()
-	if known || d == nil || !refusesAll(d) {
+	if known || d == nil || !inOutage(d) {
 		return
 	}
 	o.mu.Lock()
@@ -36,13 +35,28 @@ func (o *outage) suspect(d *disks.Disk) {
 	o.disk, o.since, o.probeAt = d, began, began
 }
 
-// refusesAll says whether a disk refuses each copy of its superblock. These are far from all segments. A disk that has
-// left the pool or was given up has no outage.
-func refusesAll(d device.Device) bool {
-	return !slices.ContainsFunc(format.SuperblockOffsets[:], func(off int64) bool {
+// steadyReads is how often a disk must answer in a row. A disk that refuses one read in eight passes once in 70 times.
+const steadyReads = 32
+
+// inOutage says whether a disk refuses each copy of its superblock, or refuses at times a copy that it has just read.
+// These are far from all segments. A disk that has left the pool or was given up has no outage.
+func inOutage(d device.Device) bool {
+	refuses := func(off int64) bool {
 		err := readOnePage(d, off)
-		return err == nil || errors.Is(err, device.ErrClosed) || errors.Is(err, disks.ErrLost)
-	})
+		return err != nil && !errors.Is(err, device.ErrClosed) && !errors.Is(err, disks.ErrLost)
+	}
+	for _, off := range format.SuperblockOffsets {
+		if refuses(off) {
+			continue
+		}
+		for range steadyReads {
+			if refuses(off) {
+				return true
+			}
+		}
+		return false
+	}
+	return true
 }
 
 // readOnePage reads a page only to see whether the disk answers.
@@ -69,7 +83,7 @@ func (o *outage) ends() bool {
 	if !due {
 		return false
 	}
-	lasts := refusesAll(d)
+	lasts := inOutage(d)
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if lasts {

@@ -28,14 +28,14 @@ func load(ctx context.Context, c Config) (*Store, error) {
 const rereads = 3
 
 // errorsLast repeats the last refused read of a page. The error is errAnswers if that succeeds, and ErrOutage if the
-// disk now refuses all copies of its superblock. The outage is looked for first, because it may end meanwhile.
+// disk has an outage. That is looked for first, because it may end meanwhile.
 func (s *loader) errorsLast() error {
 	at := s.disk.damages.refused.Load()
 	if at == nil {
 		return nil
 	}
 	d, off := s.segs.Locate(*at)
-	if refusesAll(d) {
+	if inOutage(d) {
 		return fmt.Errorf("%s: %w; check its cable, then start the node again", d.Path(), ErrOutage)
 	}
 	for i := 0; i < rereads && !s.lastTry; i++ {

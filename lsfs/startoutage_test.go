@@ -128,6 +128,33 @@ func TestOutageAtRunTime(t *testing.T) {
 	}
 }
 
+// TestGiveUpAfterGlitch: a read was refused by chance. The block is not given up, whether the disk goes on failing at
+// random, or has recovered.
+func TestGiveUpAfterGlitch(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(12) {
+		r := newRig(t, 1, 16<<20)
+		s := r.start()
+		v := mustCreate(t, s, 1, 1)
+		fillNoise(newClient(t, s), new(vol.Seq), 1, 1)
+		l, err := v.locate(0, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		d, want := r.disks["disk0"], error(nil)
+		if seed > 0 {
+			r.refusePages(s, l.e.Addr, 2).FailSome(devicetest.Read, 4, seed)
+			want = ErrOutage
+		}
+		again, err := v.GiveUp(t.Context(), 0, l.e.Fingerprint)
+		d.Heal()
+		if l, _ = v.locate(0, nil); again != (want == nil) || !errors.Is(err, want) || l.e.Lost() {
+			t.Errorf("seed %d: again %t, lost %t, %v", seed, again, l.e.Lost(), err)
+		}
+		mustClose(t, s)
+	}
+}
+
 // refuseLeaf makes a leaf unreadable in a closed pool, and the page behind it, which parity would need.
 func (r *rig) refuseLeaf(leaf format.Addr) *devicetest.Disk {
 	d, at := r.disks["disk0"], format.SuperblockArea+int64(leaf.Segment())*format.SegmentMin+int64(leaf.Offset())

@@ -49,6 +49,11 @@ func (c rottenCopy) Repair(ctx context.Context, block vol.BlockNo, intact dedup.
 	return c.Copy.Repair(ctx, block, intact)
 }
 
+// GiveUp does not ask the store, which would find the block intact.
+func (c rottenCopy) GiveUp(context.Context, vol.BlockNo, dedup.Fingerprint) (again bool, err error) {
+	return false, nil
+}
+
 func (c rottenCopy) damage(start vol.BlockNo, n int) error {
 	if c.p.good.Load() || c.p.block < start || start+vol.BlockNo(n) <= c.p.block {
 		return nil

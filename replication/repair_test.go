@@ -162,7 +162,7 @@ func TestResyncInOutage(t *testing.T) {
 // waits for the disk.
 func TestResyncOverSlowBadSectors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const size, first, bad, written, refusal = 2 << 20, 300, 5, 500, 7 * time.Second
+		const size, first, bad, written, refusal = 2 << 20, 300, 3, 500, 7 * time.Second
 		b := newBench(t)
 		b.inVirtualTime()
 		disks, start, _ := b.onDisks(2)
@@ -188,7 +188,7 @@ func TestResyncOverSlowBadSectors(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 		}
-		if n := refused.Load(); n > bad+1 {
+		if n := refused.Load(); n > 2*bad+1 { // each is read once more before it is given up
 			t.Errorf("%d reads were refused for %d bad sectors", n, bad)
 		}
 		got := make([]byte, blockSize)
