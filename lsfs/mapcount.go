@@ -1,6 +1,7 @@
 package lsfs
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -83,23 +84,27 @@ func (s core) recountMapped(ctx context.Context, throttle readThrottle) (wrong [
 
 // countMap counts to the end of the map, unless the volume is deleted or its counters are set meanwhile.
 func (s core) countMap(ctx context.Context, c *mapCount, throttle readThrottle) error {
-	for {
-		began, read := time.Now(), 0
+	for began, read := time.Now(), 0; ; {
 		s.mu.RLock()
-		if s.reserved.totals.counting != c || c.at == lastSlot || c.v.deleting {
+		from := c.at
+		if s.reserved.totals.counting != c || from == lastSlot || c.v.deleting {
 			s.mu.RUnlock()
 			return nil
 		}
 		missing := c.step(s.pg)
 		s.mu.RUnlock()
-		if missing != 0 {
-			if err := s.pg.Fault(missing, false); err != nil {
+		// It pauses only after progress: during a pause, the pages that it has read may leave the RAM again.
+		if c.at != from {
+			if err := throttle(ctx, read, time.Since(began)); err != nil {
 				return err
 			}
-			read = format.PageSize
+			began, read = time.Now(), 0
 		}
-		if err := throttle(ctx, read, time.Since(began)); err != nil {
-			return err
+		if missing != 0 {
+			if err := cmp.Or(ctx.Err(), s.pg.Fault(missing, false)); err != nil {
+				return err
+			}
+			read += format.PageSize
 		}
 	}
 }

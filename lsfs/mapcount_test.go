@@ -2,6 +2,7 @@ package lsfs
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 	"testing"
 	"time"
@@ -22,7 +23,7 @@ func miscount(s *Store) {
 }
 
 // TestMapCount: wrong numbers of mapped blocks are corrected, while the volume changes before and behind the place where
-// its blocks are being counted.
+// its blocks are being counted, and while each pause takes all pages out of RAM.
 func TestMapCount(t *testing.T) {
 	t.Parallel()
 	const leaves = 40
@@ -53,9 +54,13 @@ func TestMapCount(t *testing.T) {
 	s = r.start() // now each leaf has to be read, which takes a step
 	c, steps := newClient(t, s), 0
 	wrong, whole, err := core{s}.recountMapped(t.Context(), func(context.Context, int, time.Duration) error {
-		steps++
+		if steps++; steps > 100*leaves {
+			return errors.New("the count does not advance")
+		}
 		change()
-		return nil
+		err := s.checkpoint()
+		forgetPages(s)
+		return err
 	})
 	if len(wrong) != 2 || !whole || err != nil || steps < leaves/2 {
 		t.Errorf("corrected in %d steps: %q; all is counted: %t; %v", steps, wrong, whole, err)
