@@ -38,7 +38,8 @@ func refusals(disk *devicetest.Disk, takes time.Duration) *atomic.Int32 {
 	return n
 }
 
-// TestReadOfBadSectorAlone: without another replica the host gets its error after one attempt.
+// TestReadOfBadSectorAlone: without another replica the host gets its error after one attempt, and the last read before
+// the block is given up.
 func TestReadOfBadSectorAlone(t *testing.T) {
 	t.Parallel()
 	const size = 1 << 20
@@ -53,7 +54,7 @@ func TestReadOfBadSectorAlone(t *testing.T) {
 	disks[1].FailRange(devicetest.Read, at, at+blockSize, nil)
 	refused := refusals(disks[1], 0)
 	err := a.do(&Request{Op: OpRead, Len: size, Data: make([]byte, size)})
-	if n := refused.Load(); !errors.Is(err, ErrMedium) || n > 2 {
+	if n := refused.Load(); !errors.Is(err, ErrMedium) || n > 3 {
 		t.Errorf("after %d refused reads: %v", n, err)
 	}
 }
