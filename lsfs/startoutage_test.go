@@ -105,19 +105,27 @@ func TestStartWithBadFirstPage(t *testing.T) {
 	}
 }
 
+// poolOfOneBlock returns an open pool, its volume, and the one block of that.
+func poolOfOneBlock(t *testing.T) (*rig, *Volume, suspect) {
+	t.Helper()
+	r := newRig(t, 1, 16<<20)
+	s := r.start()
+	v := mustCreate(t, s, 1, 1)
+	fillNoise(newClient(t, s), new(vol.Seq), 1, 1)
+	l, err := v.locate(0, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r, v, l
+}
+
 // TestOutageAtRunTime: a block is not given up while its disk refuses all reads. One bad copy of the superblock is no
 // outage.
 func TestOutageAtRunTime(t *testing.T) {
 	t.Parallel()
 	for refused, want := range map[int64]error{format.PageSize: nil, format.SuperblockArea: ErrOutage} {
-		r := newRig(t, 1, 16<<20)
-		s := r.start()
-		v := mustCreate(t, s, 1, 1)
-		fillNoise(newClient(t, s), new(vol.Seq), 1, 1)
-		l, err := v.locate(0, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		r, v, l := poolOfOneBlock(t)
+		s := v.s
 		d := r.refusePages(s, l.e.Addr, 2)
 		d.FailRange(devicetest.Read, 0, refused, nil)
 		if _, err := v.GiveUp(t.Context(), 0, l.e.Fingerprint); !errors.Is(err, want) {
@@ -133,14 +141,8 @@ func TestOutageAtRunTime(t *testing.T) {
 func TestGiveUpAfterGlitch(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(12) {
-		r := newRig(t, 1, 16<<20)
-		s := r.start()
-		v := mustCreate(t, s, 1, 1)
-		fillNoise(newClient(t, s), new(vol.Seq), 1, 1)
-		l, err := v.locate(0, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		r, v, l := poolOfOneBlock(t)
+		s := v.s
 		d, want := r.disks["disk0"], error(nil)
 		if seed > 0 {
 			r.refusePages(s, l.e.Addr, 2).FailSome(devicetest.Read, 4, seed)

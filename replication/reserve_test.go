@@ -71,12 +71,10 @@ func TestReserveAgainstQueue(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
 	pool := &delayed{}
-	b.wrap = func(id NodeID, p Pool) Pool {
-		if id == 1 {
-			pool.Pool, p = p, pool
-		}
-		return p
-	}
+	b.wrapPool(1, func(p Pool) Pool {
+		pool.Pool = p
+		return pool
+	})
 	a, _ := b.pair(16 << 20)
 	a.reserveAllBut(1 << 20)
 	const writes, each = 64, 64 << 10

@@ -76,12 +76,10 @@ func TestUnmapInParts(t *testing.T) {
 func TestFullPeer(t *testing.T) {
 	b := newBench(t)
 	pool := &keeping{}
-	b.wrap = func(id NodeID, p Pool) Pool {
-		if id == 2 {
-			pool.Pool, p = p, pool
-		}
-		return p
-	}
+	b.wrapPool(2, func(p Pool) Pool {
+		pool.Pool = p
+		return pool
+	})
 	a, _ := b.pair(16 << 20)
 	a.write(t, 0, pattern(1, 64<<10))
 	a.write(t, 2<<20, append(pattern(2, 8), make([]byte, blockSize-8)...))
@@ -181,12 +179,10 @@ func TestOverdrawnPeer(t *testing.T) {
 func TestFullStranger(t *testing.T) {
 	b := newBench(t)
 	pool := &keeping{}
-	b.wrap = func(id NodeID, p Pool) Pool {
-		if id == 2 {
-			pool.Pool, p = p, pool
-		}
-		return p
-	}
+	b.wrapPool(2, func(p Pool) Pool {
+		pool.Pool = p
+		return pool
+	})
 	a, c := b.pair(16 << 20)
 	a.write(t, 0, pattern(1, 64<<10))
 	c.faults.broken.Store(&errBadPage)
@@ -308,12 +304,10 @@ func TestFullQueue(t *testing.T) {
 func fullQueue(t *testing.T, cut bool) {
 	b := newBench(t)
 	pool := &lateWrites{}
-	b.wrap = func(id NodeID, p Pool) Pool {
-		if id == 2 {
-			pool.Pool, p = p, pool
-		}
-		return p
-	}
+	b.wrapPool(2, func(p Pool) Pool {
+		pool.Pool = p
+		return pool
+	})
 	a, c := b.pair(4 << 20)
 	a.write(t, 0, pattern(1, 64<<10))
 	locked := func(v *Volume, ok func() bool) func() bool {
