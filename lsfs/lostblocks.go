@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/twinsan/twinsan/dedup"
 	"github.com/twinsan/twinsan/lsfs/format"
@@ -67,11 +68,21 @@ func (v *Volume) PinAt(no vol.BlockNo, fp *dedup.Fingerprint) (pinned BID, ok bo
 	return pinned, err == nil && pinned != 0
 }
 
+// Loss says what follows when a block is given up.
+type Loss uint8
+
+const (
+	// ForNow means that a reader gets an error. A later read may still succeed.
+	ForNow Loss = iota
+	// ForGood means that another node takes the block over as lost. GiveUp then tries harder to read it.
+	ForGood
+)
+
 // GiveUp marks a block as lost that cannot be read here and that no other node has. From then on no write refers to the
 // block, Scrub reports it, and its bytes stay as they are. If this pool holds another block with the same content,
 // GiveUp repairs the lost one from it. The mark or the repair is durable on return. again is true if the block can be
 // read now, or has changed. ErrOutage: it is too early to give the block up.
-func (v *Volume) GiveUp(ctx context.Context, no vol.BlockNo, fp dedup.Fingerprint) (again bool, err error) {
+func (v *Volume) GiveUp(ctx context.Context, no vol.BlockNo, fp dedup.Fingerprint, loss Loss) (again bool, err error) {
 	s := v.s
 	l, err := v.locate(no, nil)
 	switch page, isDamage := errors.AsType[*CorruptError](err); {
@@ -83,8 +94,8 @@ func (v *Volume) GiveUp(ctx context.Context, no vol.BlockNo, fp dedup.Fingerprin
 		return true, nil
 	case s.damages.mayPass(l.e.Addr.Segment()):
 		return false, ErrOutage
-	case !l.e.Lost() && v.intactNow(no):
-		return true, nil // an outage has ended before the disk was probed
+	case loss == ForGood && v.readsAgain(no):
+		return true, nil // the probe misses an outage that has ended, and rare errors
 	}
 	if err := (core{s}).markDamaged(&l); err != nil {
 		return false, err
@@ -100,11 +111,15 @@ func (v *Volume) GiveUp(ctx context.Context, no vol.BlockNo, fp dedup.Fingerprin
 	return true, err
 }
 
-// intactNow reads a block once more from its disk, and verifies it.
-func (v *Volume) intactNow(no vol.BlockNo) bool {
+// A block that is lost for good is read up to lastReads times. A disk that takes long to refuse has tried for itself,
+// so no read begins after lastReadsFor.
+const lastReads, lastReadsFor = 8, 500 * time.Millisecond
+
+// readsAgain returns true if one of the last reads of a block finds it intact.
+func (v *Volume) readsAgain(no vol.BlockNo) bool {
 	s, held := v.s, false
 	l, _ := v.locate(no, func(_ BID, e *format.Entry) {
-		if held = s.segs.Valid(e.Addr, uint32(e.Len)); held {
+		if held = placed(s.segs, e); held {
 			s.segs.Hold(e.Addr)
 		}
 	})
@@ -114,8 +129,12 @@ func (v *Volume) intactNow(no vol.BlockNo) bool {
 	defer s.segs.LetGo(l.e.Addr)
 	p := newProver(s.segs, s.reads, s.cfg.Key, s.news.Logger)
 	defer p.close()
-	_, err := p.read(&l)
-	return err == nil
+	for n, began := 0, time.Now(); n < lastReads && time.Since(began) < lastReadsFor; n++ {
+		if _, err := p.read(&l); err == nil {
+			return true
+		}
+	}
+	return false
 }
 
 // markDamaged marks the identity of a damaged block as lost. The log has no record of its own for this: the mark is a

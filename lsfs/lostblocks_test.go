@@ -211,7 +211,7 @@ func TestLostModel(t *testing.T) {
 				if !m.lost[1][start] {
 					continue
 				}
-				if _, err := s.Volume(1).GiveUp(ctx, vol.BlockNo(start), fp); err != nil {
+				if _, err := s.Volume(1).GiveUp(ctx, vol.BlockNo(start), fp, ForNow); err != nil {
 					t.Fatal(err)
 				}
 			default:
@@ -295,7 +295,7 @@ func TestLostBlocks(t *testing.T) {
 		r.disks["disk0"].FlipBit(off, 9)
 	}
 	flip()
-	if again, err := v.GiveUp(ctx, 0, block(0).e.Fingerprint); again || err != nil {
+	if again, err := v.GiveUp(ctx, 0, block(0).e.Fingerprint, ForNow); again || err != nil {
 		t.Fatal(again, err)
 	}
 	if err := s.checkpoint(); err != nil {
@@ -325,7 +325,7 @@ func TestLostBlocks(t *testing.T) {
 	}
 	m.s, m.c = s, newClient(t, s)
 	m.c.must(m.c.write(1, 2, 50, pattern(4))) // the content turns up
-	if again, err := v.GiveUp(ctx, 6, block(6).e.Fingerprint); !again || err != nil {
+	if again, err := v.GiveUp(ctx, 6, block(6).e.Fingerprint, ForNow); !again || err != nil {
 		t.Error(again, err)
 	}
 	want := make([]uint64, 100)
@@ -389,7 +389,7 @@ func TestGivenUpIsDurable(t *testing.T) {
 	}
 	d, off := s.segs.Locate(l.e.Addr)
 	r.disks[d.Path()].FlipBit(off, 5)
-	if again, err := v.GiveUp(ctx, 7, l.e.Fingerprint); again || err != nil {
+	if again, err := v.GiveUp(ctx, 7, l.e.Fingerprint, ForNow); again || err != nil {
 		t.Fatal(again, err)
 	}
 	r = r.crash(devicetest.CrashOptions{})

@@ -87,8 +87,8 @@ func (n *Snapshot) PinAt(no vol.BlockNo, fp *dedup.Fingerprint) (BID, bool) {
 }
 
 // GiveUp is Volume.GiveUp.
-func (n *Snapshot) GiveUp(ctx context.Context, no vol.BlockNo, fp dedup.Fingerprint) (bool, error) {
-	return n.content.GiveUp(ctx, no, fp)
+func (n *Snapshot) GiveUp(ctx context.Context, no vol.BlockNo, fp dedup.Fingerprint, loss Loss) (bool, error) {
+	return n.content.GiveUp(ctx, no, fp, loss)
 }
 
 // Snapshot returns a snapshot, nil if it does not exist, is being deleted or is not

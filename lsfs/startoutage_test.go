@@ -4,6 +4,7 @@ import (
 	"errors"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
 	"github.com/twinsan/twinsan/lsfs/format"
@@ -128,7 +129,7 @@ func TestOutageAtRunTime(t *testing.T) {
 		s := v.s
 		d := r.refusePages(s, l.e.Addr, 2)
 		d.FailRange(devicetest.Read, 0, refused, nil)
-		if _, err := v.GiveUp(t.Context(), 0, l.e.Fingerprint); !errors.Is(err, want) {
+		if _, err := v.GiveUp(t.Context(), 0, l.e.Fingerprint, ForGood); !errors.Is(err, want) {
 			t.Errorf("the first %d bytes are refused: %v, want %v", refused, err, want)
 		}
 		d.Heal()
@@ -148,12 +149,52 @@ func TestGiveUpAfterGlitch(t *testing.T) {
 			r.refusePages(s, l.e.Addr, 2).FailSome(devicetest.Read, 4, seed)
 			want = ErrOutage
 		}
-		again, err := v.GiveUp(t.Context(), 0, l.e.Fingerprint)
+		again, err := v.GiveUp(t.Context(), 0, l.e.Fingerprint, ForGood)
 		d.Heal()
 		if l, _ = v.locate(0, nil); again != (want == nil) || !errors.Is(err, want) || l.e.Lost() {
 			t.Errorf("seed %d: again %t, lost %t, %v", seed, again, l.e.Lost(), err)
 		}
 		mustClose(t, s)
+	}
+}
+
+// TestLastReads: a disk passes the probe, but refuses a block several times. Only a loss for good waits for further
+// reads, and only for one of them if the disk is slow to refuse. The mark of an earlier reader does not prevent them.
+func TestLastReads(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		loss           Loss
+		takes          time.Duration // each refusal
+		refusals, want int
+		again          bool
+	}{
+		{ForNow, 0, 1, 0, false},
+		{ForGood, 0, lastReads - 1, lastReads - 1, true},
+		{ForGood, 0, lastReads + 1, lastReads, false},
+		{ForGood, 7 * time.Second, 2, 1, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r, v, l := poolOfOneBlock(t)
+			defer mustClose(t, v.s)
+			if _, err := v.GiveUp(t.Context(), 0, l.e.Fingerprint, ForNow); err != nil {
+				t.Fatal(err)
+			}
+			d, refused := r.refusePages(v.s, l.e.Addr, 2), 0
+			defer d.Heal()
+			d.Observe(func(op devicetest.Op) {
+				if op.Err == nil {
+					return
+				}
+				if refused++; refused == c.refusals {
+					d.Heal()
+				}
+				time.Sleep(c.takes)
+			})
+			again, err := v.GiveUp(t.Context(), 0, l.e.Fingerprint, c.loss)
+			if again != c.again || refused != c.want || err != nil {
+				t.Errorf("%+v: again %t after %d refused reads, %v", c, again, refused, err)
+			}
+		})
 	}
 }
 

@@ -25,8 +25,7 @@ func (n *Node) ReadSnapshot(ctx context.Context, id vol.ID, start vol.BlockNo, d
 	}
 	index := adjacent(len(dst) / blockSize)
 	blocks, stored := make([]dedup.Block, len(index)), make([]byte, len(dst))
-	err := v.owner.mender.readIntact(ctx, s, start, index, blocks, stored,
-		func(*lsfs.CorruptError) bool { return false })
+	err := v.owner.mender.readIntact(ctx, s, start, index, blocks, stored, lsfs.ForNow)
 	if bad, ok := errors.AsType[*badBlock](err); ok {
 		return fmt.Errorf("block %d: %w", bad.block, err)
 	}

@@ -23,10 +23,10 @@ func (n *Node) CarryLost() { n.carryLost.Store(true) }
 // readIntact reads the stored form of blocks of a chunk. A block that no node has becomes a lost block (Y8), or a
 // *badBlock error where lost blocks are not allowed.
 func (s *resync) readIntact(o origin, start vol.BlockNo, index []uint32, dst []dedup.Block, buf []byte) error {
-	return s.v.owner.mender.readIntact(s.ctx, o.source, start, index, dst, buf, func(bad *lsfs.CorruptError) bool {
-		if s.levels && o.snapshot == 0 {
-			return false // M3: the replica has all that was acknowledged, and a lost block would replace that
-		}
-		return s.v.node.carryLost.Load() && s.v.owner.givenUp.add(bad)
-	})
+	loss := lsfs.ForNow
+	// M3: a replica that is levelled has all that was acknowledged, and a lost block would replace that.
+	if s.v.node.carryLost.Load() && !(s.levels && o.snapshot == 0) {
+		loss = lsfs.ForGood
+	}
+	return s.v.owner.mender.readIntact(s.ctx, o.source, start, index, dst, buf, loss)
 }

@@ -50,7 +50,7 @@ func (c rottenCopy) Repair(ctx context.Context, block vol.BlockNo, intact dedup.
 }
 
 // GiveUp does not ask the store, which would find the block intact.
-func (c rottenCopy) GiveUp(context.Context, vol.BlockNo, dedup.Fingerprint) (again bool, err error) {
+func (c rottenCopy) GiveUp(context.Context, vol.BlockNo, dedup.Fingerprint, lsfs.Loss) (again bool, err error) {
 	return false, nil
 }
 

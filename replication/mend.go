@@ -40,6 +40,7 @@ type mender struct {
 	aside    aside
 	policy   *policy
 	reducers *reducers
+	givenUp  givenUp
 
 	mu    sync.Mutex
 	list  []vol.BlockNo // first blocks of the places that wait

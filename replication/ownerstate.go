@@ -41,7 +41,6 @@ type ownerState struct {
 	syncing    map[NodeID]*resyncState
 	failing    map[NodeID]failing // replicas whose last resync failed
 	unfinished map[NodeID]*unfinished
-	givenUp    givenUp
 	mender     mender
 }
 

@@ -124,7 +124,7 @@ type Copy interface {
 	PinAt(block vol.BlockNo, fp *dedup.Fingerprint) (lsfs.BID, bool)
 	// GiveUp marks a damaged block that no other replica has: no write refers to it any more. again:
 	// the block can be read now, from an equal block, or it has changed. lsfs.ErrOutage: not yet.
-	GiveUp(ctx context.Context, block vol.BlockNo, fp dedup.Fingerprint) (again bool, err error)
+	GiveUp(ctx context.Context, block vol.BlockNo, fp dedup.Fingerprint, loss lsfs.Loss) (again bool, err error)
 }
 
 // SnapshotPool has the snapshots of a pool.
@@ -171,7 +171,7 @@ type SnapshotCopy interface {
 	Repair(ctx context.Context, block vol.BlockNo, intact dedup.Block) error
 	RepairChosen(ctx context.Context, start vol.BlockNo, index []uint32, donor lsfs.Donor) (replaced int, err error)
 	PinAt(block vol.BlockNo, fp *dedup.Fingerprint) (lsfs.BID, bool)
-	GiveUp(ctx context.Context, block vol.BlockNo, fp dedup.Fingerprint) (again bool, err error)
+	GiveUp(ctx context.Context, block vol.BlockNo, fp dedup.Fingerprint, loss lsfs.Loss) (again bool, err error)
 }
 
 // appendOne has a pool store an operation that is not part of any stream, and waits for it.
@@ -268,7 +268,7 @@ type chunkSource interface {
 	ChunkVersions(ctx context.Context, first uint32, dst []vol.Seq) error
 	Repair(ctx context.Context, block vol.BlockNo, intact dedup.Block) error
 	RepairChosen(ctx context.Context, start vol.BlockNo, index []uint32, donor lsfs.Donor) (replaced int, err error)
-	GiveUp(ctx context.Context, block vol.BlockNo, fp dedup.Fingerprint) (again bool, err error)
+	GiveUp(ctx context.Context, block vol.BlockNo, fp dedup.Fingerprint, loss lsfs.Loss) (again bool, err error)
 }
 
 // partBytes bounds the data of one logged operation. With its records it fits a segment of every pool,

@@ -12,10 +12,11 @@ import (
 )
 
 // readIntact reads the stored form of chosen blocks, and repairs damaged ones from another replica. If no replica has a
-// block, no disk has an outage, and lost allows it, the block becomes a lost one (Y8); else the error is a *badBlock.
+// block, the error is a *badBlock. With lsfs.ForGood it becomes a lost block (Y8) instead, unless a disk has an outage
+// or too many blocks are lost.
 func (m *mender) readIntact(ctx context.Context, c chunkSource, start vol.BlockNo, index []uint32, dst []dedup.Block,
-	buf []byte, lost func(bad *lsfs.CorruptError) bool) error {
-	r := intactRead{mender: m, source: c, start: start, lost: lost}
+	buf []byte, loss lsfs.Loss) error {
+	r := intactRead{mender: m, source: c, start: start, loss: loss}
 	return r.read(ctx, index, dst, buf)
 }
 
@@ -25,7 +26,7 @@ type intactRead struct {
 	mender *mender
 	source chunkSource
 	start  vol.BlockNo
-	lost   func(bad *lsfs.CorruptError) bool
+	loss   lsfs.Loss
 }
 
 // read fills dst with a part of the chosen blocks.
@@ -37,7 +38,7 @@ func (r *intactRead) read(ctx context.Context, index []uint32, dst []dedup.Block
 		if err == nil || !errors.As(err, &bad) || bad.Fingerprint == (dedup.Fingerprint{}) || attempt == 2*len(dst) {
 			return err
 		}
-		if err = r.mender.repair(r.source, bad); err == nil {
+		if err = r.mender.repair(r.source, bad, r.loss); err == nil {
 			if !alone && (attempt > 0 || bad.Refused()) { // it may be one of many
 				r.mender.repairChosen(r.source, r.start, index)
 				alone = true
@@ -48,7 +49,7 @@ func (r *intactRead) read(ctx context.Context, index []uint32, dst []dedup.Block
 		var intact *unstored
 		if found && errors.As(err, &intact) {
 			dst[k] = intact.block
-		} else if !found || errors.Is(err, lsfs.ErrOutage) || !r.lost(bad) {
+		} else if !found || errors.Is(err, lsfs.ErrOutage) || r.loss != lsfs.ForGood || !r.mender.givenUp.add(bad) {
 			return fmt.Errorf("%w: %w", &badBlock{bad.Block}, err)
 		} else {
 			dst[k] = dedup.LostBlock(bad.Fingerprint)

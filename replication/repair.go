@@ -44,7 +44,7 @@ func (m *mender) fetch(off uint64, dst []byte) error {
 				continue
 			}
 		}
-		if err := m.repair(c, bad); err != nil && !errors.As(err, new(*unstored)) { // else it is in the cache
+		if err := m.repair(c, bad, lsfs.ForNow); err != nil && !errors.As(err, new(*unstored)) { // else it is cached
 			m.log.Error("block cannot be repaired", "block", bad.Block, "err", err)
 			return &badBlock{bad.Block}
 		}
@@ -62,7 +62,7 @@ func (m *mender) tryFetch(off uint64, dst []byte) error {
 // repair fetches a damaged block by its fingerprint and stores it. If no replica has the block, the store gives it up
 // (GiveUp), unless it finds the content elsewhere in its own pool. If this pool has no room for the block, the error is
 // *unstored.
-func (m *mender) repair(c chunkSource, bad *lsfs.CorruptError) error {
+func (m *mender) repair(c chunkSource, bad *lsfs.CorruptError, loss lsfs.Loss) error {
 	w := lsfs.Wanted{Fingerprint: bad.Fingerprint}
 	// A replica that lacks the snapshot may still have the block in the volume.
 	for _, id := range slices.Compact([]vol.ID{bad.Volume, m.id}) {
@@ -84,7 +84,7 @@ func (m *mender) repair(c chunkSource, bad *lsfs.CorruptError) error {
 		}
 	}
 	if bad.BID != 0 {
-		if again, failed := c.GiveUp(m.ctx, bad.Block, bad.Fingerprint); again && failed == nil {
+		if again, failed := c.GiveUp(m.ctx, bad.Block, bad.Fingerprint, loss); again && failed == nil {
 			return nil
 		} else if errors.Is(failed, lsfs.ErrOutage) {
 			return failed

@@ -38,8 +38,7 @@ func refusals(disk *devicetest.Disk, takes time.Duration) *atomic.Int32 {
 	return n
 }
 
-// TestReadOfBadSectorAlone: without another replica the host gets its error after one attempt, and the last read before
-// the block is given up.
+// TestReadOfBadSectorAlone: without another replica the host gets its error after one attempt.
 func TestReadOfBadSectorAlone(t *testing.T) {
 	t.Parallel()
 	const size = 1 << 20
@@ -54,7 +53,7 @@ func TestReadOfBadSectorAlone(t *testing.T) {
 	disks[1].FailRange(devicetest.Read, at, at+blockSize, nil)
 	refused := refusals(disks[1], 0)
 	err := a.do(&Request{Op: OpRead, Len: size, Data: make([]byte, size)})
-	if n := refused.Load(); !errors.Is(err, ErrMedium) || n > 3 {
+	if n := refused.Load(); !errors.Is(err, ErrMedium) || n > 2 {
 		t.Errorf("after %d refused reads: %v", n, err)
 	}
 }
@@ -163,7 +162,8 @@ func TestResyncInOutage(t *testing.T) {
 // waits for the disk.
 func TestResyncOverSlowBadSectors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const size, first, bad, written, refusal = 2 << 20, 300, 3, 500, 7 * time.Second
+		// The resync ends within a minute, before the scrub tries the lost blocks again.
+		const size, first, bad, written, refusal = 2 << 20, 300, 5, 500, 4 * time.Second
 		b := newBench(t)
 		b.inVirtualTime()
 		disks, start, _ := b.onDisks(2)

@@ -160,7 +160,7 @@ func (s *resync) whole() error {
 	if err := s.snapshots(c, true); err != nil {
 		return err
 	}
-	v.owner.givenUp.tellLost()
+	v.owner.mender.givenUp.tellLost()
 	if err := s.endRefusals(); err != nil {
 		return err
 	}
@@ -354,7 +354,7 @@ func (s *resync) level(c Copy, pos wire.Position, m lsfs.Meta) error {
 	if err := s.snapshots(c, false); err != nil {
 		return err
 	}
-	s.v.owner.givenUp.tellLost()
+	s.v.owner.mender.givenUp.tellLost()
 	end := wire.Position{Volume: uint64(s.v.id), Durable: m.Durable, EpochLog: m.EpochLog, State: m.State}
 	_, err = s.call(wire.SyncEnd, append(wire.AppendPosition(nil, &end), syncLevel), nil)
 	return err
@@ -456,7 +456,7 @@ func (s *resync) awaitLost(c Copy) error {
 			return nil
 		}
 		s.compared.Add(-int64(chunks.Count())) // copyChunks counts them again
-		v.owner.givenUp.tellBlocked(fmt.Sprintf(
+		v.owner.mender.givenUp.tellBlocked(fmt.Sprintf(
 			"volume %d: node %d cannot come in sync: no copy of blocks (of 4 KiB) can be read "+
 				"in %d places: %s; hosts get MEDIUM ERROR there. Overwrite them, and the resync goes on. It also "+
 				"goes on if the disk answers again: look at its cable first", v.id, s.peer,

@@ -105,7 +105,7 @@ func (s *resync) awaitRetry(err, setback error) {
 	switch {
 	case errors.Is(err, ErrMedium) && setback != errNoStream:
 		again = lostAgain
-		v.owner.givenUp.tellBlocked(fmt.Sprintf("volume %d: node %d cannot come in sync: %v", v.id, s.peer, err))
+		v.owner.mender.givenUp.tellBlocked(fmt.Sprintf("volume %d: node %d cannot come in sync: %v", v.id, s.peer, err))
 	case setback != nil:
 		again = s.failed(setback)
 	}

@@ -99,7 +99,7 @@ func newVolume(n *Node, rec Record) *Volume {
 	v.door.long.flood = &n.forwards.flood
 	v.door.long.line.Init()
 	v.owner.mender = mender{site: s, of: v, aside: aside{v}, policy: &v.policy, reducers: &n.reducers}
-	v.owner.givenUp.site, v.owner.flight.long.flood = s, &n.works.flood
+	v.owner.mender.givenUp.site, v.owner.flight.long.flood = s, &n.works.flood
 	v.owner.retiredAt = reign.Never
 	v.owner.syncing, v.owner.failing = map[NodeID]*resyncState{}, map[NodeID]failing{}
 	v.owner.unfinished, v.owner.suspended = map[NodeID]*unfinished{}, map[*link.Link][]*work{}

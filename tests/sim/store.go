@@ -666,8 +666,9 @@ func (c *localCopy) PinAt(no vol.BlockNo, fp *dedup.Fingerprint) (id lsfs.BID, o
 	return id, ok && err == nil
 }
 
-func (c *localCopy) GiveUp(ctx context.Context, no vol.BlockNo, fp dedup.Fingerprint) (again bool, err error) {
-	err = c.s.do(ctx, func(d *disk) error {
+func (c *localCopy) GiveUp(ctx context.Context, no vol.BlockNo, fp dedup.Fingerprint, _ lsfs.Loss) (bool, error) {
+	again := false
+	err := c.s.do(ctx, func(d *disk) error {
 		v := d.volumes[c.id]
 		if x := d.snaps[c.id]; x != nil {
 			v = x.diskVolume
