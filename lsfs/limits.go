@@ -103,6 +103,7 @@ func (r *room) span() int32 {
 //	sheds, trims  roomToShed: deleting makes garbage, and the cleaner needs room to clean that
 //	moves         fitsMoves: as many blocks move as there is room for, and the rest of the segment stays for now
 //	repairs       fitsRepairs, in preferred bad segments: moves out of these take room, and repairs give it back
+//	marks         of lost blocks: roomToMove
 //	the cleaner   roomToClean
 //	checkpoints   no limit
 //

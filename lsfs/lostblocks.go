@@ -80,8 +80,8 @@ const (
 
 // GiveUp marks a block as lost that cannot be read here and that no other node has. From then on no write refers to the
 // block, Scrub reports it, and its bytes stay as they are. If this pool holds another block with the same content,
-// GiveUp repairs the lost one from it. The mark or the repair is durable on return. again is true if the block can be
-// read now, or has changed. ErrOutage: it is too early to give the block up.
+// GiveUp repairs the lost one from it. The mark or the repair is durable on return, if the pool has room for it. again
+// is true if the block can be read now, or has changed. ErrOutage: it is too early to give the block up.
 func (v *Volume) GiveUp(ctx context.Context, no vol.BlockNo, fp dedup.Fingerprint, loss Loss) (again bool, err error) {
 	s := v.s
 	l, err := v.locate(no, nil)
@@ -97,7 +97,7 @@ func (v *Volume) GiveUp(ctx context.Context, no vol.BlockNo, fp dedup.Fingerprin
 	case loss == ForGood && v.readsAgain(no):
 		return true, nil // the probe misses an outage that has ended, and rare errors
 	}
-	if err := (core{s}).markDamaged(&l); err != nil {
+	if err := (core{s}).markDamaged(l); err != nil {
 		return false, err
 	}
 	s.lost.note(Place{v.id, no, 1}, l.bid)
@@ -137,13 +137,27 @@ func (v *Volume) readsAgain(no vol.BlockNo) bool {
 	return false
 }
 
-// markDamaged marks the identity of a damaged block as lost. The log has no record of its own for this: the mark is a
-// move of the block to the place where it is. It has no effect if the block has moved since.
-func (s core) markDamaged(l *suspect) error {
-	if l.e.Lost() {
-		return nil
+// markDamaged marks the identities of damaged blocks as lost, as many as there is room for. The log has no record of
+// its own for this: a mark is a move of the block to the place where it is. It has no effect if the block has moved
+// since.
+func (s core) markDamaged(list ...suspect) error {
+	var marks []move
+	for i := range list {
+		if e := &list[i].e; !e.Lost() {
+			marks = append(marks, move{bid: list[i].bid, old: e.Addr, at: e.Addr, sum: e.Sum, len: e.Len,
+				enc: e.Encoding, index: e.Index})
+		}
 	}
-	e := &l.e
-	return s.post(&task{kind: taskMove,
-		moves: []move{{bid: l.bid, old: e.Addr, at: e.Addr, sum: e.Sum, len: e.Len, enc: e.Encoding, index: e.Index}}})
+	for n := s.portions.moves; n > 0 && len(marks) > 0; {
+		n = min(n, len(marks))
+		switch err := s.moveBlocks(marks[:n]); {
+		case err == nil:
+			marks = marks[n:]
+		case errors.Is(err, errNoRoom):
+			n /= 2
+		default:
+			return err
+		}
+	}
+	return nil
 }

@@ -56,10 +56,8 @@ func (m *lostModel) spoil(r *rig, no uint64) {
 			}
 		}
 	})
-	for i := range list {
-		if err := (core{s}).markDamaged(&list[i]); err != nil {
-			m.t.Fatal(err)
-		}
+	if err := (core{s}).markDamaged(list...); err != nil {
+		m.t.Fatal(err)
 	}
 	for id := range m.lost {
 		v := s.holderOf(id)

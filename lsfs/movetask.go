@@ -8,9 +8,16 @@ import (
 )
 
 // roomToMove returns errNoRoom if moves must not take room now (see limits.go). A single move without stored bytes
-// needs only room in the log: it is the last of a segment that is cleaned, or marks a block as damaged. A copy that
-// replaces a block of a lost device takes room for good, so it has the limits of a write.
+// needs only room in the log: it is the last of a segment that is cleaned. A copy that replaces a block of a lost
+// device takes room for good, so it has the limits of a write.
 func (s *Store) roomToMove(moves []move) error {
+	// Marks go on below the limit of moves: without them nobody learns which blocks fill the pool.
+	if len(moves) > 0 && moves[0].marks() {
+		if s.beyond(cleanSegments) < pageBytes(pagesOfMarks(moves)) {
+			return errNoRoom
+		}
+		return nil
+	}
 	logged := 0
 	var lost *disks.Disk
 	for i := range moves {
@@ -40,6 +47,17 @@ func (s *Store) roomToMove(moves []move) error {
 		return errNoRoom
 	}
 	return nil
+}
+
+// pagesOfMarks returns how many pages of identities the marks change, at most. It is exact for a sorted list.
+func pagesOfMarks(marks []move) (n int64) {
+	page := func(i int) uint64 { return marks[i].bid.slot() / format.EntriesPerPage }
+	for i := range marks {
+		if i == 0 || page(i) != page(i-1) {
+			n++
+		}
+	}
+	return n
 }
 
 // runMoves stores blocks at new places. Blocks that changed since they were read
@@ -120,7 +138,7 @@ func (s *Store) commitMoves(live []move) error {
 	off, when := b.end, soon
 	for i := range live {
 		m := &live[i]
-		if m.at == 0 || m.at == m.old {
+		if m.at == 0 || m.marks() {
 			when = atOnce
 		}
 		if m.at != 0 {

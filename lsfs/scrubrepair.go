@@ -16,7 +16,7 @@ import (
 // can find it again. If its places lead to no copy either, it is lost.
 type scrubRepairs struct {
 	repairer
-	mark func(l *suspect) error // as lost
+	mark func(list ...suspect) error // as lost
 	pass *scrubPass
 	segs *disks.Segments
 	news news
@@ -123,13 +123,13 @@ func (k *scrubRepairs) settle(ctx context.Context) error {
 	k.rested = time.Now().Add(time.Since(began) * (settleShare - 1))
 	k.pass.damaged(uncounted, false) // some were overwritten meanwhile
 	k.pass.note(func(r *ScrubResult) { r.Lost += failed.count() })
-	var err error
+	var lost []*repair
 	for _, b := range slices.Sorted(maps.Keys(noted)) {
-		if failed.has(b) && err == nil {
-			err = k.giveUp(noted[b])
+		if failed.has(b) {
+			lost = append(lost, noted[b])
 		}
 	}
-	return err
+	return k.giveUp(lost)
 }
 
 // retryDisplaced looks for intact copies of lost blocks whose noted places were overwritten or deleted. It walks the
@@ -159,17 +159,23 @@ func (k *scrubRepairs) retryDisplaced(ctx context.Context) {
 	}
 }
 
-// giveUp marks a block as lost, and names its places.
-func (k *scrubRepairs) giveUp(r *repair) error {
-	if err := k.mark(&r.suspect); err != nil {
+// giveUp marks blocks as lost, and names their places.
+func (k *scrubRepairs) giveUp(lost []*repair) error {
+	list := make([]suspect, len(lost))
+	for i, r := range lost {
+		list[i] = r.suspect
+	}
+	if err := k.mark(list...); err != nil {
 		return err
 	}
-	k.named++
-	for _, p := range r.places {
-		k.lost.note(p, r.bid)
+	k.named += len(lost)
+	for _, r := range lost {
+		for _, p := range r.places {
+			k.lost.note(p, r.bid)
+		}
+		k.news.event(Event{Code: "block-lost",
+			Text: fmt.Sprintf("a damaged block has no intact copy in reach: %v (and as many as share it)", r.places),
+			Err:  corruptAt(k.segs, "block", r.e.Addr, r.e.Sum, 0, nil)})
 	}
-	k.news.event(Event{Code: "block-lost",
-		Text: fmt.Sprintf("a damaged block has no intact copy in reach: %v (and as many as share it)", r.places),
-		Err:  corruptAt(k.segs, "block", r.e.Addr, r.e.Sum, 0, nil)})
 	return nil
 }

@@ -2,6 +2,7 @@ package lsfs
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -67,12 +68,44 @@ func TestLostRoom(t *testing.T) {
 					return
 				}
 				err = s.Volume(1).SetMeta(t.Context(), s.Volume(1).Meta()) // a node logs this much, even without hosts
-				if time.Sleep(time.Minute); err != nil || s.Failure() != nil {
+				time.Sleep(3 * time.Minute) // a scrub begins after a minute, and marks the blocks of the lost disk
+				if err != nil || s.Failure() != nil {
 					t.Errorf("%+v, start %d: %v, %v", c, started+1, err, s.Failure())
 				}
 				next := r.crash(devicetest.CrashOptions{})
 				_ = s.Close()
 				next.cfg.Forget, r = r.cfg.Forget, next
+			}
+		})
+	}
+}
+
+// TestMarksKeepRoom: a scrub finds the blocks of a lost disk in a full pool. It ends in any case. Its marks take few
+// checkpoints, and none of the segments that the cleaner and the next start need.
+func TestMarksKeepRoom(t *testing.T) {
+	oneClient(t)
+	t.Parallel()
+	const lost = 250
+	for _, cramped := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			r, _ := loseBehindFullFlash(t, 6, 1)
+			s := r.start()
+			defer mustClose(t, s)
+			time.Sleep(30 * time.Second) // the cleaner gives up; the scrub begins after a minute
+			s.rooms().cleaner.stopNow()
+			synctest.Wait()
+			want := []Place{{1, 0, lost}}
+			for cramped && s.segs.Free() > cleanSegments {
+				s.segs.Change(func() { s.segs.Take(disks.Flash) })
+				want = nil
+			}
+			before, _ := s.ckpt.numbers()
+			time.Sleep(time.Minute)
+			cuts, _ := s.ckpt.numbers()
+			found, marked := s.Scrub().Last.Lost, core{s}.lostNow()
+			if found != lost || !slices.Equal(marked, want) || cuts-before > lost/10 {
+				t.Errorf("cramped %t: %d blocks are lost, marked: %v, in %d checkpoints", cramped, found, marked,
+					cuts-before)
 			}
 		})
 	}

@@ -70,6 +70,9 @@ func (m *move) stored() *format.Move {
 		Index: m.index}
 }
 
+// marks says whether the move only marks its block as damaged. A task has only such moves, or none.
+func (m *move) marks() bool { return m.at != 0 && m.at == m.old }
+
 // logged returns the number of stored bytes that the commit of the move carries.
 func (m *move) logged() int {
 	if m.at != 0 {
