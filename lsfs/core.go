@@ -350,7 +350,8 @@ func (c core) metadataAt(f func(at format.Addr)) {
 	}
 }
 
-// rewriteMetadata makes the next checkpoint move all metadata pages out of the segments for which in returns true.
+// rewriteMetadata makes the next checkpoint move all metadata pages out of the segments for which in returns true. It
+// has the limits of moves and repairs; with errNoRoom some pages stay.
 func (c core) rewriteMetadata(in func(segment uint32) bool) error {
 	c.mu.RLock()
 	end := c.pg.End()
@@ -360,11 +361,16 @@ func (c core) rewriteMetadata(in func(segment uint32) bool) error {
 		at := c.pg.Entry(id).Addr
 		alive := c.pg.Alive(id)
 		c.mu.RUnlock()
-		if alive && at != 0 && in(at.Segment()) {
-			if err := c.rewritePage(id, at, nil); err != nil && c.Failure() != nil {
-				return err
-			}
+		if !alive || at == 0 || !in(at.Segment()) {
+			continue
 		}
+		if !c.fitsMoves(1, 0) && !(c.prefers([]move{{old: at}}) && c.fitsRepairs(1, 0)) {
+			return errNoRoom
+		}
+		if err := c.rewritePage(id, at, nil); err != nil && c.Failure() != nil {
+			return err
+		}
+		c.noteChange()
 	}
 	c.mu.Lock()
 	for _, x := range c.pg.Directory() {

@@ -1,7 +1,6 @@
 package lsfs
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -105,6 +104,7 @@ func (k *refetcher) attempts(ctx context.Context) {
 		}
 		if errors.Is(err, errNoRoom) {
 			clear(k.tried) // it has not reached all segments
+			clear(k.pagesTried)
 		}
 		if err != nil {
 			k.news.Warn("fetching unreadable blocks from other nodes pauses", "err", err)
@@ -188,7 +188,10 @@ func (k *refetcher) empty(ctx context.Context, segments []uint32) error {
 	})
 	in := func(segment uint32) bool { return int(segment) < len(chosen) && chosen[segment] }
 	if metadata {
-		if err := cmp.Or(k.store.rewriteMetadata(in), k.store.checkpoint()); err != nil {
+		if err := k.store.rewriteMetadata(in); err != nil {
+			return err
+		}
+		if err := k.store.checkpoint(); err != nil {
 			return err
 		}
 	}

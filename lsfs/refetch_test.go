@@ -354,6 +354,71 @@ func TestScrubLeavesLastRoom(t *testing.T) {
 	})
 }
 
+// withBadPages returns a pool without a cleaner, and its bad segments. Each of these is half full of pages.
+func withBadPages(t *testing.T) (s *Store, bad []uint32) {
+	r := newRig(t, 1, 128*format.SegmentMin)
+	r.cfg.ScrubInterval, r.cfg.MergeInterval = -1, -1
+	s = r.start()
+	t.Cleanup(func() { mustClose(t, s) })
+	s.rooms().cleaner.stopNow()
+	storeLeaves(t, s, 1000, noise)
+	time.Sleep(5 * time.Minute) // for checkpoints
+	s.segs.Change(func() {
+		for n, seg := range s.segs.All() {
+			if seg.State() == disks.SegmentSealed && seg.Pages() > 0 {
+				seg.GiveUp(false)
+				bad = append(bad, n)
+			}
+		}
+	})
+	other := false
+	if err := (core{s}).rewriteMetadata(func(uint32) bool { other = !other; return other }); err != nil {
+		t.Fatal(err)
+	}
+	time.Sleep(5 * time.Minute)
+	return s, bad
+}
+
+// TestRefetchOfManyPages: the bad segments of a full pool hold more pages than its free ones can take. The pages move
+// in steps, each of which makes room for the next. Without room they stay, and the attempts write no checkpoints.
+func TestRefetchOfManyPages(t *testing.T) {
+	oneClient(t)
+	t.Parallel()
+	for free, moves := range map[int32]bool{moveSegments + 1: true, startSegments: false} {
+		synctest.Test(t, func(t *testing.T) {
+			s, _ := withBadPages(t)
+			takeFree(s, free)
+			before := s.Stats().Checkpoints
+			s.rooms().refetcher.found.raise()
+			time.Sleep(10 * refetchLate)
+			bad, written := s.rooms().cleaner.badSegments(), s.Stats().Checkpoints-before
+			if s.Failure() != nil || moves != (bad == 0) || moves != (written > 0) {
+				t.Fatalf("%d free segments: %d bad ones after %d checkpoints: %v", free, bad, written, s.Failure())
+			}
+			mustCheck(t, s)
+		})
+	}
+}
+
+// TestPagesInLastRoom: only pages of preferred segments take the room of repairs.
+func TestPagesInLastRoom(t *testing.T) {
+	oneClient(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s, bad := withBadPages(t)
+		for s.fitsMoves(1, 0) {
+			takeFree(s, s.segs.Free()-1)
+		}
+		for _, preferred := range [][]uint32{nil, bad} {
+			s.preferred.Store(&preferred)
+			err := core{s}.rewriteMetadata(func(n uint32) bool { return slices.Contains(bad, n) })
+			if n := s.pg.DirtyPages(); !errors.Is(err, errNoRoom) || n > 0 != (preferred != nil) {
+				t.Errorf("%d segments are preferred, and %d pages move: %v", len(preferred), n, err)
+			}
+		}
+	})
+}
+
 // neverShort is a store whose shortages are over when the refetcher asks.
 type neverShort struct{ refetchStore }
 
