@@ -68,8 +68,8 @@ func TestLostRoom(t *testing.T) {
 					return
 				}
 				err = s.Volume(1).SetMeta(t.Context(), s.Volume(1).Meta()) // a node logs this much, even without hosts
-				time.Sleep(3 * time.Minute) // a scrub begins after a minute, and marks the blocks of the lost disk
-				if err != nil || s.Failure() != nil {
+				// A scrub begins after a minute, and marks the blocks of the lost disk.
+				if time.Sleep(3 * time.Minute); err != nil || s.Failure() != nil {
 					t.Errorf("%+v, start %d: %v, %v", c, started+1, err, s.Failure())
 				}
 				next := r.crash(devicetest.CrashOptions{})
