@@ -95,8 +95,8 @@ func TestMarksKeepRoom(t *testing.T) {
 			s.rooms().cleaner.stopNow()
 			synctest.Wait()
 			want := []Place{{1, 0, lost}}
-			for cramped && s.segs.Free() > cleanSegments {
-				s.segs.Change(func() { s.segs.Take(disks.Flash) })
+			if cramped {
+				takeFree(s, cleanSegments)
 				want = nil
 			}
 			before, _ := s.ckpt.numbers()
