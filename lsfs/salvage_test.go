@@ -431,8 +431,8 @@ func TestSalvage(t *testing.T) {
 	}
 }
 
-// TestSalvageCut cuts the power at writes and flushes of a salvage, one after the other:
-// it can be run again, or it was through.
+// TestSalvageCut cuts the power at writes of a salvage, one after the other. The salvage can be run again, or it was
+// through, and a refill sends no more than without the cut.
 func TestSalvageCut(t *testing.T) {
 	t.Parallel()
 	oneClient(t)
@@ -442,6 +442,8 @@ func TestSalvageCut(t *testing.T) {
 	whole := base.copyOf()
 	report := whole.salvage(t)
 	writes := whole.disks["disk1"].Counts(devicetest.Write) - base.disks["disk1"].Counts(devicetest.Write)
+	s, uncut := whole.mustRefill(t)
+	mustClose(t, s)
 	before, after := 0, 0
 	step := max(writes/3, 1)
 	if brief() {
@@ -464,6 +466,7 @@ func TestSalvageCut(t *testing.T) {
 		x.cfg.Generation, x.cfg.Devices = generation, base.cfg.Devices
 		x.persist()
 		r.rig = x
+		most := uncut
 		switch again, err := Salvage(ctx, r.cfg, false, nil); {
 		case errors.Is(err, ErrWhole):
 			after++
@@ -474,10 +477,14 @@ func TestSalvageCut(t *testing.T) {
 			if again.Blocks < report.Blocks-report.Blocks/20 {
 				t.Fatalf("write %d: %d blocks were kept, %d at first", n, again.Blocks, report.Blocks)
 			}
+			if len(again.Missing) == 0 {
+				// One device has the new superblock. Its root gives the segments another order, so other twins win.
+				most += uncut / 4
+			}
 		}
 		s, sent := r.mustRefill(t)
-		if lost, _ := r.held.on("disk0"); sent > lost+lost/4 { // how much moves depends on when checkpoints were cut
-			t.Errorf("write %d: %d bytes were sent, the lost device held %d", n, sent, lost)
+		if sent > most {
+			t.Errorf("write %d: %d bytes were sent, and %d without a cut", n, sent, uncut)
 		}
 		mustClose(t, s)
 	}
@@ -485,6 +492,32 @@ func TestSalvageCut(t *testing.T) {
 	if before == 0 || after == 0 {
 		t.Error("one side was never met")
 	}
+}
+
+// TestSalvageStopped stops a salvage that has written checkpoints. No superblock names them, so the pool does not open
+// with a part of its blocks, and the next salvage keeps all of them.
+func TestSalvageStopped(t *testing.T) {
+	t.Parallel()
+	oneClient(t)
+	r := newSalvageRig(t, 7, true, "disk0")
+	r.lose("disk0")
+	want := r.copyOf().salvage(t)
+	r.cfg.CheckpointBytes = 64 << 10
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	_, err := Salvage(ctx, r.cfg, false, func(p SalvageProgress) {
+		if p.Done > p.Total/2 {
+			stop()
+		}
+	})
+	if !errors.Is(err, context.Canceled) {
+		t.Fatalf("the salvage ends with %v", err)
+	}
+	if got := r.salvage(t); got.Blocks != want.Blocks {
+		t.Errorf("%+v; without the stop %+v", got, want)
+	}
+	s, _ := r.mustRefill(t)
+	mustClose(t, s)
 }
 
 // TestSalvageRot damages bytes of the devices that are left: damaged blocks are not kept, and every kept block is
