@@ -364,7 +364,7 @@ func (c core) rewriteMetadata(in func(segment uint32) bool) error {
 		if !alive || at == 0 || !in(at.Segment()) {
 			continue
 		}
-		if !c.fitsMoves(1, 0) && !(c.prefers([]move{{old: at}}) && c.fitsRepairs(1, 0)) {
+		if !c.fitsBeside(keptFromMoves(c.prefers(at.Segment())), 1, 0) {
 			return errNoRoom
 		}
 		if err := c.rewritePage(id, at, nil); err != nil && c.Failure() != nil {

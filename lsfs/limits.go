@@ -102,8 +102,8 @@ func (r *room) span() int32 {
 //	operations    reserve
 //	sheds, trims  roomToShed: deleting makes garbage, and the cleaner needs room to clean that
 //	moves         fitsMoves: as many blocks move as there is room for, and the rest of the segment stays for now
-//	repairs       fitsRepairs, in preferred bad segments: moves out of these take room, and repairs give it back
-//	marks         of lost blocks: roomToMove
+//	repairs       keptFromMoves, in preferred bad segments: moves out of these take room, and repairs give it back
+//	marks         of lost blocks: roomToMark
 //	the cleaner   roomToClean
 //	checkpoints   no limit
 //
@@ -182,11 +182,15 @@ func (r *room) roomForPages() int64 { return r.beyond(tightSegments) * 8 / 9 / f
 // fitsMoves says whether there is room to write so many bytes, and for the pages that change when so many blocks move.
 func (r *room) fitsMoves(blocks, bytes int) bool { return r.fitsBeside(moveSegments, blocks, bytes) }
 
-// fitsRepairs is fitsMoves for intact copies of blocks that keep segments in use.
-func (r *room) fitsRepairs(blocks, bytes int) bool {
-	return r.fitsBeside(repairSegments, blocks, bytes)
+// keptFromMoves is the number of segments at which moves stop. Those out of preferred bad segments are repairs.
+func keptFromMoves(preferred bool) int64 {
+	if preferred {
+		return repairSegments
+	}
+	return moveSegments
 }
 
+// fitsBeside is fitsMoves for work that stops at so many segments.
 func (r *room) fitsBeside(segments int64, blocks, bytes int) bool {
 	return pageBytes(min(int64(blocks), r.state.pg.Pages()))+int64(bytes)+r.unwritten()+
 		segments*int64(r.state.segs.Bytes) <= r.writable()

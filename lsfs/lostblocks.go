@@ -150,7 +150,7 @@ func (s core) markDamaged(list ...suspect) error {
 	}
 	for n := s.portions.moves; n > 0 && len(marks) > 0; {
 		n = min(n, len(marks))
-		switch err := s.moveBlocks(marks[:n]); {
+		switch err := s.post(&task{kind: taskMark, moves: marks[:n]}); {
 		case err == nil:
 			marks = marks[n:]
 		case errors.Is(err, errNoRoom):

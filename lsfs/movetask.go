@@ -11,16 +11,10 @@ import (
 // needs only room in the log: it is the last of a segment that is cleaned. A copy that replaces a block of a lost
 // device takes room for good, so it has the limits of a write.
 func (s *Store) roomToMove(moves []move) error {
-	// Marks go on below the limit of moves: without them nobody learns which blocks fill the pool.
-	if len(moves) > 0 && moves[0].marks() {
-		if s.beyond(cleanSegments) < pageBytes(pagesOfMarks(moves)) {
-			return errNoRoom
-		}
-		return nil
-	}
-	logged := 0
+	logged, preferred := 0, true
 	var lost *disks.Disk
 	for i := range moves {
+		preferred = preferred && s.prefers(moves[i].old.Segment())
 		n := moves[i].logged()
 		if n == 0 {
 			continue
@@ -30,10 +24,8 @@ func (s *Store) roomToMove(moves []move) error {
 			lost = d
 		}
 	}
-	full := !s.fitsMoves(len(moves), logged) && (len(moves) != 1 || logged > 0 || !s.roomToLog())
-	if full && logged > 0 && s.prefers(moves) {
-		full = !s.fitsRepairs(len(moves), logged)
-	}
+	last := len(moves) == 1 && logged == 0 && s.roomToLog()
+	full := !last && !s.fitsBeside(keptFromMoves(preferred && logged > 0), len(moves), logged)
 	if lost != nil {
 		if !s.holdsMissing(int64(logged)) {
 			s.members.Stuck(lost, "the other devices have no room for the blocks that stood there: add a device")
@@ -49,15 +41,20 @@ func (s *Store) roomToMove(moves []move) error {
 	return nil
 }
 
-// pagesOfMarks returns how many pages of identities the marks change, at most. It is exact for a sorted list.
-func pagesOfMarks(marks []move) (n int64) {
+// roomToMark returns errNoRoom if the pages that marks change do not fit. Marks go on below the limit of moves: without
+// them nobody learns which blocks fill the pool. The count of pages is exact for a sorted list, and else too high.
+func (r *room) roomToMark(marks []move) error {
 	page := func(i int) uint64 { return marks[i].bid.slot() / format.EntriesPerPage }
+	var pages int64
 	for i := range marks {
 		if i == 0 || page(i) != page(i-1) {
-			n++
+			pages++
 		}
 	}
-	return n
+	if r.beyond(cleanSegments) < pageBytes(pages) {
+		return errNoRoom
+	}
+	return nil
 }
 
 // runMoves stores blocks at new places. Blocks that changed since they were read

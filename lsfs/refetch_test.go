@@ -314,7 +314,7 @@ func newPinned(t *testing.T) (*rig, *Store) {
 }
 
 func takeRoomOfMoves(s *Store) {
-	for s.fitsMoves(1, dedup.BlockSize) {
+	for s.fitsMoves(1, 0) {
 		takeFree(s, s.segs.Free()-1)
 	}
 }
@@ -406,9 +406,7 @@ func TestPagesInLastRoom(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, bad := withBadPages(t)
-		for s.fitsMoves(1, 0) {
-			takeFree(s, s.segs.Free()-1)
-		}
+		takeRoomOfMoves(s)
 		for _, preferred := range [][]uint32{nil, bad} {
 			s.preferred.Store(&preferred)
 			err := core{s}.rewriteMetadata(func(n uint32) bool { return slices.Contains(bad, n) })

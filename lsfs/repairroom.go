@@ -32,7 +32,7 @@ func (r *room) prefer(bad []uint32) (chosen []uint32) {
 	var bytes int64
 	for i, n := range chosen {
 		// An eighth more is for the records of the commits.
-		if bytes += used[n]; !r.fitsRepairs(int(r.movedPages(bytes)), int(bytes+bytes/8)) {
+		if bytes += used[n]; !r.fitsBeside(repairSegments, int(r.movedPages(bytes)), int(bytes+bytes/8)) {
 			chosen = chosen[:i]
 			break
 		}
@@ -42,13 +42,12 @@ func (r *room) prefer(bad []uint32) (chosen []uint32) {
 	return chosen
 }
 
-// prefers says whether all blocks come from segments that prefer has chosen.
-func (r *room) prefers(moves []move) bool {
-	chosen := r.preferred.Load()
-	return chosen != nil && !slices.ContainsFunc(moves, func(m move) bool {
-		_, found := slices.BinarySearch(*chosen, m.old.Segment())
-		return !found
-	})
+// prefers says whether prefer has chosen a segment.
+func (r *room) prefers(segment uint32) (found bool) {
+	if chosen := r.preferred.Load(); chosen != nil {
+		_, found = slices.BinarySearch(*chosen, segment)
+	}
+	return found
 }
 
 // keptByDamage says whether a segment would yield room if its data could be moved. The caller has Store.mu.

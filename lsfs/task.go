@@ -19,6 +19,7 @@ const (
 	taskTrim
 	taskGone
 	taskMove
+	taskMark // blocks as lost, by moves to the places where they are
 	taskShed
 	taskForget // a snapshot
 	taskFrom
@@ -70,7 +71,7 @@ func (m *move) stored() *format.Move {
 		Index: m.index}
 }
 
-// marks says whether the move only marks its block as damaged. A task has only such moves, or none.
+// marks says whether the move only marks its block as damaged.
 func (m *move) marks() bool { return m.at != 0 && m.at == m.old }
 
 // logged returns the number of stored bytes that the commit of the move carries.
@@ -100,7 +101,7 @@ func (t *task) op() *Op {
 
 // alone says whether a task gets a commit of its own: it holds many pages, or the length of its record is not known.
 func (t *task) alone() bool {
-	return t.frees() || t.kind == taskMove || t.kind == taskWork || t.change != nil
+	return t.frees() || t.kind == taskMove || t.kind == taskMark || t.kind == taskWork || t.change != nil
 }
 
 // frees says whether a task only frees what an earlier, durable record has given up. Its commit waits for no flush: if
@@ -118,6 +119,11 @@ func (s *Store) runTask(t *task) error {
 	switch t.kind {
 	case taskMove:
 		if err := s.roomToMove(t.moves); err != nil {
+			return err
+		}
+		return s.runMoves(t.moves)
+	case taskMark:
+		if err := s.roomToMark(t.moves); err != nil {
 			return err
 		}
 		return s.runMoves(t.moves)
