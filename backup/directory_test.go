@@ -4,10 +4,12 @@ import (
 	"errors"
 	"math/rand/v2"
 	"os"
+	"path/filepath"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/twinsan/twinsan/lsfs/device/devicetest"
 	"github.com/twinsan/twinsan/tests/lab"
 )
 
@@ -59,5 +61,22 @@ func TestFullDirectory(t *testing.T) {
 	}
 	if freed, err := r.Prune(t.Context()); err != nil || freed < 2<<20 {
 		t.Errorf("%d freed, %v", freed, err)
+	}
+}
+
+// An object outlives a power cut as soon as Put has returned, also the first one in its folder. The test needs root.
+func TestPutIsDurable(t *testing.T) {
+	dir, cut := devicetest.Ext4(t)
+	s, err := OpenDirectory(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	create(t, s)
+	const name = "new/folder/object"
+	if err := s.Put(t.Context(), name, []byte("content")); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := os.ReadFile(filepath.Join(cut(), name)); string(got) != "content" {
+		t.Errorf("after a power cut the object holds %q: %v", got, err)
 	}
 }

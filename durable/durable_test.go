@@ -2,11 +2,8 @@ package durable_test
 
 import (
 	"os"
-	"os/exec"
 	"path/filepath"
 	"testing"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/twinsan/twinsan/durable"
 	"github.com/twinsan/twinsan/lsfs/device/devicetest"
@@ -50,28 +47,11 @@ func TestPrepare(t *testing.T) {
 	}
 }
 
-// mount mounts the ext4 in an image until the test ends. Its journal is written only when a program asks for that.
-func mount(t *testing.T, image string) (dir string) {
-	t.Helper()
-	dir = t.TempDir()
-	if err := unix.Mount(devicetest.LoopOf(t, image), dir, "ext4", 0, "commit=600"); err != nil {
-		t.Skip("it needs root and ext4: ", err)
-	}
-	t.Cleanup(func() { must(t, unix.Unmount(dir, unix.MNT_DETACH)) })
-	return dir
-}
-
-// TestPowerCut copies the disk below a real file system as soon as WriteFile has returned. It needs root.
+// TestPowerCut cuts the power of a real file system as soon as WriteFile has returned. It needs root.
 func TestPowerCut(t *testing.T) {
-	image, after := filepath.Join(t.TempDir(), "disk"), filepath.Join(t.TempDir(), "disk")
-	if out, err := exec.Command("/sbin/mke2fs", "-q", "-t", "ext4", image, "8M").CombinedOutput(); err != nil {
-		t.Skipf("it needs mke2fs: %v: %s", err, out)
-	}
-	path := filepath.Join(mount(t, image), "file")
+	dir, cut := devicetest.Ext4(t)
+	path := filepath.Join(dir, "file")
 	must(t, durable.WriteFile(path, []byte("old"), 0o600))
 	must(t, durable.WriteFile(path, []byte("new"), 0o600))
-	content, err := os.ReadFile(image)
-	must(t, err)
-	must(t, os.WriteFile(after, content, 0o600))
-	mustHold(t, filepath.Join(mount(t, after), "file"), "new")
+	mustHold(t, filepath.Join(cut(), "file"), "new")
 }

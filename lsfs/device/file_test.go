@@ -246,3 +246,13 @@ func TestCutFile(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// TestFlushOfBlockDevice: direct writes end in the volatile cache of a disk, here the page cache of the file below a
+// loop device. It needs root.
+func TestFlushOfBlockDevice(t *testing.T) {
+	below := filepath.Join(t.TempDir(), "disk")
+	if err := device.Create(below, 1<<20); err != nil {
+		t.Fatal(err)
+	}
+	device.MustFlush(t, open(t, devicetest.LoopOf(t, below), device.Options{}), below)
+}
