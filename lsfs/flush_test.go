@@ -159,6 +159,11 @@ func TestRelaxedIsFlushed(t *testing.T) {
 			c.must(&Op{Kind: OpUnmap, Volume: 1, ID: vol.OpID{Epoch: 1, Seq: 2}, Start: 50, Count: 1, Relaxed: true})
 		}, true},
 		"other": {neverFlush, func(t *testing.T, s *Store, _ *flushedClient) { mustCreate(t, s, 2, 10) }, true},
+		"meta": {neverFlush, func(t *testing.T, s *Store, _ *flushedClient) {
+			if err := s.Volume(1).UpdateMeta(t.Context(), func(m *Meta) { m.Promised++ }); err != nil {
+				t.Fatal(err)
+			}
+		}, true},
 		"interval": {func(c *Config) {
 			c.FlushInterval = time.Millisecond
 		}, func(_ *testing.T, s *Store, c *flushedClient) {
@@ -204,6 +209,40 @@ func TestRelaxedIsFlushed(t *testing.T) {
 			}
 			mustCheck(t, s)
 			mustClose(t, s)
+		})
+	}
+}
+
+// TestFlushAtStartAndEnd: a write is in the disk's cache when its process ends. It is durable once a start has found
+// it, because other nodes are then told so. It is also durable after a Close that has no room for a checkpoint.
+func TestFlushAtStartAndEnd(t *testing.T) {
+	for name, end := range map[string]func(*testing.T, *rig, *Store){
+		"start after a kill": func(t *testing.T, r *rig, s *Store) {
+			s.poison(errors.New("killed"))
+			_ = s.Close()
+			next := r.start()
+			t.Cleanup(func() { mustClose(t, next) })
+		},
+		"close without room": func(t *testing.T, _ *rig, s *Store) {
+			s.doubts.low.Store(true)
+			if takeFree(s, 0); s.roomToCheckpoint() {
+				t.Fatal("there is room")
+			}
+			mustClose(t, s)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t, 1, 12<<20)
+			r.opts = neverFlush
+			r.configure()
+			s := r.start()
+			mustCreate(t, s, 1, 1)
+			c := newClient(t, s)
+			c.must(c.relaxed(1, 0, 77))
+			end(t, r, s)
+			s = r.crash(devicetest.CrashOptions{}).start()
+			defer mustClose(t, s)
+			mustEqualAs(t, s.Volume(1), []uint64{77}, noise)
 		})
 	}
 }
