@@ -54,6 +54,16 @@ func TestImport(t *testing.T) {
 	refused("only empty", "store rebuild --devices", paths("empty"))
 	m["old"] = old
 	refused("stale", "stale", paths("disk0", "old"))
+	m["short"] = devicetest.New(1, m["disk1"].Size()-format.SegmentMin)
+	head := make([]byte, format.SuperblockArea)
+	m["disk1"].Peek(head, 0)
+	m["short"].Overwrite(0, head)
+	refused("short", "it was cut off", paths("disk0", "short"))
+	stranger := m.search("disk0")
+	stranger.Key[5]++
+	if _, _, err := stranger.Remains(); err == nil || !strings.Contains(err.Error(), "key of another cluster") {
+		t.Errorf("a salvage with another key: %v", err)
+	}
 	// A salvage takes whatever is there.
 	found, sb, err := m.search("empty", "old", "foreign").Remains()
 	if err != nil || len(found) != 1 || found[0].Path() != "old" || sb.Sequence != 1 {

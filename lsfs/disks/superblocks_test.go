@@ -35,3 +35,33 @@ func TestHealCutOff(t *testing.T) {
 		}
 	}
 }
+
+// TestSuperblockIsTorn cuts the power after each write of a superblock, and destroys all writes that were not flushed.
+// One pair of copies is left, with the old content or the new one.
+func TestSuperblockIsTorn(t *testing.T) {
+	disk, id := devicetest.New(1, format.SuperblockArea), [16]byte{1}
+	sb := format.Superblock{Sequence: 7, SegmentBytes: format.SegmentMin, Segments: 9,
+		Members: []format.Member{{Device: id, Segments: 9}}}
+	if err := writeSuperblock(disk, 0, sb); err != nil {
+		t.Fatal(err)
+	}
+	var unflushed []int64
+	disk.Observe(func(op devicetest.Op) {
+		if op.Kind == devicetest.Flush {
+			unflushed = nil
+			return
+		}
+		unflushed = append(unflushed, op.Off)
+		cut := disk.Crash(devicetest.CrashOptions{})
+		for _, off := range unflushed {
+			cut.FlipBit(off, 777)
+		}
+		if _, _, err := readCopies(cut); err != nil {
+			t.Errorf("with torn copies at %d: %v", unflushed, err)
+		}
+	})
+	sb.Sequence++
+	if err := writeSuperblock(disk, 0, sb); err != nil || len(unflushed) > 0 {
+		t.Errorf("the copies at %d are not flushed: %v", unflushed, err)
+	}
+}
