@@ -135,8 +135,9 @@ func (c *cleaner) may() bool {
 // step does the most urgent work for free space: it cleans the best segment, or has a checkpoint taken that frees
 // cleaned ones. It says whether to go on.
 func (c *cleaner) step() bool {
-	c.unread.retry(c.segs, c.outage.ends()) // in each step: beside busy hosts the cleaner may reach no tick
+	outageEnded := c.outage.ends()
 	l := c.store.levels()
+	c.unread.retry(c.segs, l, outageEnded) // in each step: beside busy hosts the cleaner may reach no tick
 	if !l.short() || c.stall.over(l.ops, c.segs.Data(), int64(c.segs.Bytes)) {
 		c.stall.begin(l.ops)
 	}

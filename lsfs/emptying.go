@@ -67,8 +67,8 @@ func (c *mover) finish(n uint32, why purpose) {
 		c.segs.LetGo(format.MakeAddr(n, 0))
 	})
 	_, done := c.core.checkpoints()
-	again := false
-	c.segs.Inspect(func() { again = seg.WasCleaned() && !seg.Cleaned(done) })
+	var again, retried bool
+	c.segs.Inspect(func() { again, retried = seg.WasCleaned() && !seg.Cleaned(done), seg.Retried() })
 	c.packing.grouping = c.packing.eager || c.packing.from.Load() <= done
 	c.flaws = flaws{}
 	began := time.Now()
@@ -108,7 +108,7 @@ func (c *mover) finish(n uint32, why purpose) {
 	})
 	if refusing != nil {
 		c.outage.suspect(refusing)
-		c.unread.add(began)
+		c.unread.add(began, retried)
 	}
 	if left {
 		c.reportLeft(n)

@@ -104,7 +104,7 @@ func (t *tiers) demote() bool {
 		t.segs.Inspect(func() { f.pass.note(t.segs.At(victim), clock) })
 	}
 	switch t.hurried = more && behind; {
-	case t.hurried, more && t.draining():
+	case t.hurried, more && draining(t.segs): // a drain takes turns with this, and would be as slow as compressing
 		t.crew.empty(victim, toMakeWay)
 	case more:
 		t.crew.empty(victim, toDemote)
@@ -112,10 +112,9 @@ func (t *tiers) demote() bool {
 	return more
 }
 
-// draining says whether a disk is leaving the pool. Its drain takes turns with demotion, and so would be as slow as
-// compressing.
-func (t *tiers) draining() (yes bool) {
-	t.segs.Inspect(func() { yes = slices.ContainsFunc(t.segs.Disks(), (*disks.Disk).Leaving) })
+// draining says whether a disk is leaving the pool.
+func draining(segs *disks.Segments) (yes bool) {
+	segs.Inspect(func() { yes = slices.ContainsFunc(segs.Disks(), (*disks.Disk).Leaving) })
 	return yes
 }
 

@@ -35,7 +35,7 @@ func (s SegmentState) String() string {
 type Segment struct {
 	state    SegmentState
 	bad      bool   // its live data cannot be moved: the cleaner leaves it alone
-	unread   bool   // bad because a read failed: the cleaner tries again
+	unread   bool   // the last cleaning ended with a failed read: the cleaner tries again
 	owed     owed   // while free: its discard
 	live     uint32 // bytes of blocks that are in use
 	pages    uint32 // bytes of pages that the newest checkpoint names
@@ -85,7 +85,10 @@ func (seg *Segment) Heat() uint32 { return seg.heat.Load() }
 func (seg *Segment) Bad() bool { return seg.bad }
 
 // Unread says that the live data cannot be moved because a read failed.
-func (seg *Segment) Unread() bool { return seg.unread }
+func (seg *Segment) Unread() bool { return seg.bad && seg.unread }
+
+// Retried says that the segment may be cleaned again after a failed read.
+func (seg *Segment) Retried() bool { return !seg.bad && seg.unread }
 
 // Returning reports whether nothing in the segment is live, so that the next checkpoints free it.
 func (seg *Segment) Returning() bool {
@@ -118,7 +121,7 @@ func (seg *Segment) GiveUp(unread bool) { seg.bad, seg.unread = true, unread }
 
 // Retry lets the cleaner try a segment again that could not be read.
 func (seg *Segment) Retry() {
-	if seg.unread {
-		seg.bad, seg.unread, seg.leaves = false, false, 0
+	if seg.Unread() {
+		seg.bad, seg.leaves = false, 0
 	}
 }
