@@ -111,18 +111,23 @@ func (f *fetcher) fetch(rc *readContext, of origin, blocks []located,
 			continue
 		}
 		if sum == l.e.Sum {
-			if err := use(l, rc.stored(l)); err == nil {
+			if why = f.deliver(l, rc.stored(l), use); why == nil {
 				continue
-			} else if failed == nil {
-				failed = f.damages.report(f.corruptBlock(l, of, sum, err))
 			}
-			continue
 		}
 		if failed == nil {
 			failed = f.damages.report(f.corruptBlock(l, of, sum, why))
 		}
 	}
 	return failed
+}
+
+// deliver passes a block with a right checksum to use, unless its fingerprint is known to be wrong.
+func (f *fetcher) deliver(l *located, data []byte, use func(l *located, stored []byte) error) error {
+	if err := proveMarked(&f.key, &l.e, data); err != nil {
+		return err
+	}
+	return use(l, data)
 }
 
 // sumOf returns the checksum of a block's stored bytes after its batch was read, and the error of the block's read.

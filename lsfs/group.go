@@ -119,7 +119,7 @@ func (f *fetcher) openFor(rc *readContext, of origin, members []located, sum uin
 		if whole {
 			var block []byte
 			if block, err = memberOf(plain, l.e.Index); err == nil {
-				if err = use(l, block); err == nil {
+				if err = f.deliver(l, block, use); err == nil {
 					continue
 				}
 			}

@@ -152,6 +152,9 @@ func (s core) markDamaged(list ...suspect) error {
 		n = min(n, len(marks))
 		switch err := s.post(&task{kind: taskMark, moves: marks[:n]}); {
 		case err == nil:
+			for _, m := range marks[:n] {
+				s.l1.Remove(uint64(m.bid)) // as in replaceDamaged
+			}
 			marks = marks[n:]
 		case errors.Is(err, errNoRoom):
 			n /= 2

@@ -48,6 +48,7 @@ type moving struct {
 	segs  *disks.Segments
 	news  news
 	pool  [16]byte
+	key   dedup.Key
 	tasks int // moves of a task, which operations wait for
 
 	// posting is held while a mover posts tasks. Tasks come before operations, so many at once would starve them.

@@ -134,7 +134,10 @@ func (c *mover) block(n uint32, bid BID, at format.Addr, length uint16) error {
 	var damage error
 	if e.Encoding == dedup.ZstdGroup {
 		damage = format.ErrInvalid // its record does not call it a group
-	} else if c.squeeze && sum == e.Sum && (e.Encoding == dedup.S2 || e.Encoding == dedup.Zstd) &&
+	} else if sum == e.Sum {
+		damage = proveMarked(&c.key, e, data) // a move takes the mark away
+	}
+	if c.squeeze && damage == nil && sum == e.Sum && (e.Encoding == dedup.S2 || e.Encoding == dedup.Zstd) &&
 		!dedup.IsLost(e.Encoding, int(e.Len)) {
 		// A block that is stored uncompressed stays so, because its volume may ask for that.
 		err := c.packing.gather(bid, e, data)
@@ -171,7 +174,7 @@ func (c *mover) members(n uint32, r format.Record, from, to int) error {
 		if !alive || l.e.Addr != m.New || l.e.Encoding != dedup.ZstdGroup || count > 0 && !sameGroup(&l.e, &live[0].e) {
 			continue
 		}
-		whole = whole && int(l.e.Index) == count
+		whole = whole && int(l.e.Index) == count && !l.e.Damaged
 		l.bid = BID(m.BID)
 		count++
 	}
@@ -208,6 +211,9 @@ func (c *mover) members(n uint32, r format.Record, from, to int) error {
 		why := damage
 		if why == nil {
 			block, err := c.packing.opened.block(l.e.Index)
+			if err == nil {
+				err = proveMarked(&c.key, &l.e, block)
+			}
 			if err == nil {
 				if err = c.packing.gather(l.bid, &l.e, block); err != nil {
 					return err // not a decoding error: block is decoded already

@@ -177,6 +177,26 @@ func (p *prover) right(e *format.Entry, stored []byte) error {
 	return nil
 }
 
+// proveMarked compares a block that is marked as damaged with its fingerprint, and passes any other. A right checksum
+// does not outweigh a mark: it may have been computed from wrong bytes. data is the stored bytes, or the content of a
+// member of a group.
+func proveMarked(key *dedup.Key, e *format.Entry, data []byte) error {
+	if !e.Damaged {
+		return nil
+	}
+	plain := data
+	if e.Encoding != dedup.ZstdGroup {
+		plain = make([]byte, dedup.BlockSize)
+		if err := dedup.Decode(plain, e.Encoding, data); err != nil {
+			return err
+		}
+	}
+	if dedup.NewReducer(*key).Fingerprint(plain) != e.Fingerprint {
+		return errFingerprint
+	}
+	return nil
+}
+
 // member puts the content of a member of a group into p.plain.
 func (p *prover) member(e *format.Entry, stored []byte) error {
 	if p.within.Addr == 0 || !sameGroup(&p.within, e) {

@@ -65,6 +65,7 @@ func (s *Store) replaceDamaged(list ...intactCopy) error {
 	}
 	for i := range list {
 		s.index.Insert(&list[i].Fingerprint, list[i].bid.slot())
+		s.l1.Remove(uint64(list[i].bid)) // a read may have taken wrong bytes for right, by their checksum
 	}
 	s.stats.damage.repairs.Add(int64(len(list)))
 	return nil

@@ -90,7 +90,7 @@ func (r *rooms) furnishScrub(s *Store, c *Config) {
 }
 
 func (r *rooms) furnishMovers(s *Store, c *Config) {
-	all := &moving{core: core{s}, segs: s.segs, news: s.news, pool: s.id, tasks: c.portions.moves,
+	all := &moving{core: core{s}, segs: s.segs, news: s.news, pool: s.id, key: c.Key, tasks: c.portions.moves,
 		outage: &s.damages.outage, badFound: make(signal, 1), heads: heads{locks: map[*disks.Disk]*device.IOLock{}}}
 	all.moved = func(kind uint8, bytes int) {
 		s.stats.cleaner.bytes.Add(int64(bytes))
