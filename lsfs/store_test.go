@@ -373,3 +373,27 @@ func TestOrderBehindFailure(t *testing.T) {
 	}
 	c.must(c.write(1, 2, 0, pattern(3)))
 }
+
+// TestEpochLogIsBounded: a root with more epochs than the format allows would not be read. So the oldest ones go.
+func TestEpochLogIsBounded(t *testing.T) {
+	r := newRig(t, 1, 64<<20)
+	r.format(2 << 20)
+	s := r.start()
+	history := make([]vol.OpID, format.EpochLogMax+1)
+	for i := range history {
+		history[i] = vol.OpID{Epoch: vol.Epoch(i + 1), Seq: vol.Seq(i + 1)}
+	}
+	err := mustCreate(t, s, 1, 1).UpdateMeta(t.Context(), func(m *Meta) {
+		m.EpochLog, m.Durable = history[:format.EpochLogMax], history[format.EpochLogMax-1]
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	newClient(t, s).must(&Op{Kind: OpEpoch, Volume: 1, ID: history[format.EpochLogMax]})
+	mustClose(t, s)
+	s = r.start()
+	defer mustClose(t, s)
+	if got := s.Volume(1).Meta().EpochLog; !slices.Equal(got, history[1:]) {
+		t.Errorf("%d epochs are kept", len(got))
+	}
+}
