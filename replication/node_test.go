@@ -638,7 +638,7 @@ func TestAgainstModel(t *testing.T) {
 	for i := range 600 {
 		n := []*testNode{a, c}[r.IntN(2)]
 		off := r.Uint64N(size/512) * 512
-		length := min((1+r.Uint64N(100))*512, size-off)
+		length := min((1+r.Uint64N([]uint64{4, 100, 100}[i%3]))*512, size-off) // some lie inside a block
 		if r.IntN(2) == 0 {
 			off, length = off&^4095, (length+4095)&^4095
 			length = min(length, size-off)
@@ -684,6 +684,9 @@ func TestAgainstModel(t *testing.T) {
 			clear(model[off : off+length])
 		case 3:
 			pattern := pool[r.IntN(len(pool))][:512]
+			if r.IntN(4) == 0 {
+				pattern = make([]byte, 512)
+			}
 			if err := n.do(&Request{Op: OpWriteSame, Off: off, Len: length, Data: bytes.Clone(pattern)}); err != nil {
 				t.Fatal(err)
 			}
