@@ -35,7 +35,7 @@ func (s SegmentState) String() string {
 type Segment struct {
 	state    SegmentState
 	bad      bool   // its live data cannot be moved: the cleaner leaves it alone
-	unread   bool   // the last cleaning ended with a failed read: the cleaner tries again
+	unread   bool   // it was last given up for a failed read: the cleaner tries again
 	owed     owed   // while free: its discard
 	live     uint32 // bytes of blocks that are in use
 	pages    uint32 // bytes of pages that the newest checkpoint names
