@@ -352,7 +352,14 @@ func TestCleaningAheadEnds(t *testing.T) {
 			}
 			lacking := func() int64 {
 				synctest.Wait()
-				return c.lacking(s) - int64(s.segs.Returning())
+				n := c.lacking(s)
+				_, done := core{s}.checkpoints()
+				for _, seg := range s.segs.Scan() {
+					if seg.Returning() || seg.Cleaned(done) { // its pages leave with the next checkpoint
+						n--
+					}
+				}
+				return n
 			}
 			before := lacking()
 			time.Sleep(2 * cleanTick)
