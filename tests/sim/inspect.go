@@ -37,6 +37,20 @@ func (w *world) waitHealthy(limit time.Duration) bool {
 	return w.eventually(time.Now().Add(limit), w.healthy)
 }
 
+// quiet reports whether no node has an operation in flight. Forwarded writes that are postponed (L7) may go on for
+// seconds after their hosts have ended.
+func (w *world) quiet() bool {
+	for id := replication.NodeID(1); int(id) <= w.nodes; id++ {
+		if p, _ := w.processAt(id); p != nil {
+			busy := func(v *replication.Volume) bool { return v.Status().InFlight > 0 }
+			if n, ok := p.isServing(); ok && slices.ContainsFunc(n.Volumes(), busy) {
+				return false
+			}
+		}
+	}
+	return true
+}
+
 // served reports whether every client has written to every volume since.
 func (w *world) served(since time.Time) bool {
 	for _, c := range w.clients {

@@ -270,7 +270,8 @@ func (w *world) play() {
 	}
 	w.finish()
 	w.pause(w.faultRandom.between(3*time.Second, 5*time.Second)) // running commands end, long writes too
-	for end := time.Now().Add(liveWithin); w.failure() == "" && !w.recorded() && time.Now().Before(end); {
+	done := func() bool { return w.recorded() && w.quiet() }
+	for end := time.Now().Add(liveWithin); w.failure() == "" && !done() && time.Now().Before(end); {
 		w.pause(time.Second) // a replica that was struck meanwhile deletes its fallback only when it is in sync again
 	}
 	if w.failure() == "" {
