@@ -19,6 +19,18 @@ func writeFirst(t *testing.T, s *Store, seq vol.Seq, n uint64) format.Addr {
 	return format.MakeAddr(at.Segment, at.Offset)
 }
 
+// moveFirst stores block 0 of volume 1 anew, as these bytes with their checksum. Its fingerprint stays.
+func moveFirst(t *testing.T, s *Store, enc dedup.Encoding, data []byte) {
+	t.Helper()
+	b, err := core{s}.blockAt(1, 0)
+	if err == nil {
+		err = core{s}.moveBlocks([]move{{bid: b.bid, old: b.e.Addr, sum: dedup.Sum(data), enc: enc, data: data}})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
 // TestCommitOfOtherHistory: a power cut keeps a commit at the start of a segment, but not the one before. After the
 // start another commit gets the number of the lost one. The kept commit is now the next by place and number, and only
 // its hash says that it does not follow.
@@ -55,13 +67,7 @@ func TestTornMove(t *testing.T) {
 	s := r.start()
 	mustCreate(t, s, 1, 1)
 	writeFirst(t, s, 1, 1)
-	b, err := core{s}.blockAt(1, 0)
-	if err == nil {
-		err = core{s}.moveBlocks([]move{{bid: b.bid, old: b.e.Addr, sum: b.e.Sum, enc: dedup.Raw, data: noise(1)}})
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	moveFirst(t, s, dedup.Raw, noise(1))
 	cut := r.crash(devicetest.CrashOptions{})
 	cut.spoilAt(s, addrOf(t, s, 0))
 	mustClose(t, s)

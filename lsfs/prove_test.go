@@ -12,11 +12,8 @@ import (
 // falsify gives block 0 of volume 1 other bytes with a right checksum, as bad RAM may.
 func falsify(t *testing.T, s *Store, enc dedup.Encoding, data []byte) {
 	t.Helper()
-	b, err := core{s}.blockAt(1, 0)
-	if err == nil {
-		err = core{s}.moveBlocks([]move{{bid: b.bid, old: b.e.Addr, sum: dedup.Sum(data), enc: enc, data: data}})
-	}
-	if err = errors.Join(err, core{s}.turnTheLog()); err != nil {
+	moveFirst(t, s, enc, data)
+	if err := (core{s}).turnTheLog(); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -1,7 +1,6 @@
 package device
 
 import (
-	"path/filepath"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -33,15 +32,7 @@ func MustFlush(t *testing.T, d Device, path string) {
 func TestFlushOfFile(t *testing.T) {
 	for name, asynchronous := range map[string]bool{"asynchronous": true, "blocking": false} {
 		t.Run(name, func(t *testing.T) {
-			path := filepath.Join(t.TempDir(), "device")
-			if err := Create(path, 1<<20); err != nil {
-				t.Fatal(err)
-			}
-			f, err := open(path, Options{})
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer f.Close()
+			f, path := newFile(t)
 			if _, err := unix.FcntlInt(uintptr(f.fd), unix.F_SETFL, 0); err != nil {
 				t.Fatal(err)
 			}

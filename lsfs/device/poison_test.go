@@ -9,10 +9,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestFailedFlushPoisons puts a pipe behind the device, which has no fdatasync: the first failure
-// must be the last system call, even when the next one would succeed.
-func TestFailedFlushPoisons(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "device")
+// newFile makes a device of 1 MiB, which is open until the test ends.
+func newFile(t *testing.T) (f *file, path string) {
+	t.Helper()
+	path = filepath.Join(t.TempDir(), "device")
 	if err := Create(path, 1<<20); err != nil {
 		t.Fatal(err)
 	}
@@ -20,7 +20,14 @@ func TestFailedFlushPoisons(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer f.Close()
+	t.Cleanup(func() { _ = f.Close() })
+	return f, path
+}
+
+// TestFailedFlushPoisons puts a pipe behind the device, which has no fdatasync: the first failure
+// must be the last system call, even when the next one would succeed.
+func TestFailedFlushPoisons(t *testing.T) {
+	f, path := newFile(t)
 	var pipe [2]int
 	if err := unix.Pipe2(pipe[:], unix.O_CLOEXEC); err != nil {
 		t.Fatal(err)
@@ -35,7 +42,7 @@ func TestFailedFlushPoisons(t *testing.T) {
 
 	good := f.fd
 	f.fd = pipe[1]
-	err = f.Flush()
+	err := f.Flush()
 	f.fd = good
 	if !errors.Is(err, ErrPoisoned) || !errors.Is(err, unix.EINVAL) || !strings.Contains(err.Error(), path) {
 		t.Errorf("failed flush: %v", err)
@@ -52,15 +59,7 @@ func TestFailedFlushPoisons(t *testing.T) {
 }
 
 func TestErrorsNameTheRequest(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "device")
-	if err := Create(path, 1<<20); err != nil {
-		t.Fatal(err)
-	}
-	f, err := open(path, Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer f.Close()
+	f, path := newFile(t)
 	p := AlignedBuffer(2 * Align)
 	defer FreeAligned(p)
 	good := f.fd
