@@ -132,12 +132,15 @@ func (c *mover) block(n uint32, bid BID, at format.Addr, length uint16) error {
 	}
 	sum := dedup.Sum(data)
 	var damage error
-	if e.Encoding == dedup.ZstdGroup {
+	switch {
+	case e.Encoding == dedup.ZstdGroup:
 		damage = format.ErrInvalid // its record does not call it a group
-	} else if sum == e.Sum {
+	case sum != e.Sum:
+		damage = errChecksum
+	default:
 		damage = proveMarked(&c.key, e, data) // a move takes the mark away
 	}
-	if c.squeeze && damage == nil && sum == e.Sum && (e.Encoding == dedup.S2 || e.Encoding == dedup.Zstd) &&
+	if c.squeeze && damage == nil && (e.Encoding == dedup.S2 || e.Encoding == dedup.Zstd) &&
 		!dedup.IsLost(e.Encoding, int(e.Len)) {
 		// A block that is stored uncompressed stays so, because its volume may ask for that.
 		err := c.packing.gather(bid, e, data)
@@ -146,7 +149,7 @@ func (c *mover) block(n uint32, bid BID, at format.Addr, length uint16) error {
 		}
 		damage = err
 	}
-	if sum != e.Sum || damage != nil {
+	if damage != nil {
 		c.reportBlock(bid, e, sum, damage)
 		return nil
 	}

@@ -160,21 +160,34 @@ func (p *prover) read(l *suspect) (stored []byte, err error) {
 
 // right compares stored bytes with checksum and fingerprint. If they are right, the content is in p.plain.
 func (p *prover) right(e *format.Entry, stored []byte) error {
-	if e.Encoding == dedup.ZstdGroup {
-		if err := p.member(e, stored); err != nil {
+	switch {
+	case e.Encoding == dedup.ZstdGroup:
+		content, err := p.member(e, stored)
+		if err != nil {
 			return err
 		}
-	} else if dedup.Sum(stored) != e.Sum {
+		return decodeProven(p.plain[:], dedup.Raw, content, &e.Fingerprint, p.red)
+	case dedup.Sum(stored) != e.Sum:
 		return errChecksum
-	} else if dedup.IsLost(e.Encoding, int(e.Len)) {
+	case dedup.IsLost(e.Encoding, int(e.Len)):
 		return errLost
-	} else if err := dedup.Decode(p.plain[:], e.Encoding, stored); err != nil {
-		return err
 	}
-	if p.red.Fingerprint(p.plain[:]) != e.Fingerprint {
-		return errFingerprint
+	return decodeProven(p.plain[:], e.Encoding, stored, &e.Fingerprint, p.red)
+}
+
+// member returns the content of a member of a group. It is valid until the next call.
+func (p *prover) member(e *format.Entry, stored []byte) ([]byte, error) {
+	if p.within.Addr == 0 || !sameGroup(&p.within, e) {
+		p.within = format.Entry{}
+		if dedup.Sum(stored) != e.Sum {
+			return nil, errChecksum
+		}
+		if err := p.opened.open(stored); err != nil {
+			return nil, err
+		}
+		p.within = *e
 	}
-	return nil
+	return p.opened.block(e.Index)
 }
 
 // proveMarked compares a block that is marked as damaged with its fingerprint, and passes any other. A right checksum
@@ -184,32 +197,20 @@ func proveMarked(key *dedup.Key, e *format.Entry, data []byte) error {
 	if !e.Damaged {
 		return nil
 	}
-	plain := data
-	if e.Encoding != dedup.ZstdGroup {
-		plain = make([]byte, dedup.BlockSize)
-		if err := dedup.Decode(plain, e.Encoding, data); err != nil {
-			return err
-		}
+	enc := e.Encoding
+	if enc == dedup.ZstdGroup {
+		enc = dedup.Raw
 	}
-	if dedup.NewReducer(*key).Fingerprint(plain) != e.Fingerprint {
+	return decodeProven(make([]byte, dedup.BlockSize), enc, data, &e.Fingerprint, dedup.NewReducer(*key))
+}
+
+// decodeProven decodes a block into plain, and checks that this content has the fingerprint.
+func decodeProven(plain []byte, enc dedup.Encoding, stored []byte, fp *dedup.Fingerprint, red *dedup.Reducer) error {
+	if err := dedup.Decode(plain, enc, stored); err != nil {
+		return err
+	}
+	if red.Fingerprint(plain) != *fp {
 		return errFingerprint
 	}
 	return nil
-}
-
-// member puts the content of a member of a group into p.plain.
-func (p *prover) member(e *format.Entry, stored []byte) error {
-	if p.within.Addr == 0 || !sameGroup(&p.within, e) {
-		p.within = format.Entry{}
-		if dedup.Sum(stored) != e.Sum {
-			return errChecksum
-		}
-		if err := p.opened.open(stored); err != nil {
-			return err
-		}
-		p.within = *e
-	}
-	block, err := p.opened.block(e.Index)
-	copy(p.plain[:], block)
-	return err
 }

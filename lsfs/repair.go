@@ -37,11 +37,8 @@ func decodeCopy(plain []byte, b *dedup.Block, fp *dedup.Fingerprint, red *dedup.
 	if err := dedup.Verify(b); err != nil || len(b.Data) == 0 || dedup.IsLost(b.Encoding, len(b.Data)) {
 		return fmt.Errorf("the copy of the block: %w", errors.Join(errChecksum, err))
 	}
-	if err := dedup.Decode(plain, b.Encoding, b.Data); err != nil {
-		return err
-	}
-	if red.Fingerprint(plain) != *fp {
-		return fmt.Errorf("the copy of the block: %w", errFingerprint)
+	if err := decodeProven(plain, b.Encoding, b.Data, fp, red); err != nil {
+		return fmt.Errorf("the copy of the block: %w", err)
 	}
 	return nil
 }
