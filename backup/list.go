@@ -97,7 +97,7 @@ func (r *Repository) ids(ctx context.Context) (ids []string, err error) {
 	return ids, work.Wait()
 }
 
-// names returns the names of the backups that have an object in a folder, and when it was written.
+// names returns the IDs of the runs that have an object in a folder, and when it was written.
 func (r *Repository) names(ctx context.Context, folder string) (map[string]time.Time, error) {
 	ids := map[string]time.Time{}
 	return ids, r.store.List(ctx, folder, func(o Object) error {

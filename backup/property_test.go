@@ -189,6 +189,8 @@ type world struct {
 	want, tried map[string]contents
 	open        []*openRun
 	born        int
+	// pruning are the processes that prune beside the others.
+	pruning sync.WaitGroup
 }
 
 type saved struct {
@@ -299,6 +301,22 @@ func (w *world) prune() {
 	w.process().Prune(context.Background())
 }
 
+// pruneBeside has a new process prune while the others go on. It may stand still for a while.
+func (w *world) pruneBeside() {
+	w.born++
+	h := newHalting(&client{target: w.target, name: fmt.Sprint(w.born), left: -1},
+		rapid.IntRange(0, 80).Draw(w.t, "reads"), rapid.Bool().Draw(w.t, "slow"))
+	halt := time.Duration(rapid.SampledFrom([]int{0, 200, 700, 2000, 20000}).Draw(w.t, "halt")) * time.Second
+	r := r0(h)
+	r.limits.rewrite = 0
+	w.pruning.Go(func() { r.Prune(context.Background()) })
+	w.pruning.Go(func() {
+		time.Sleep(halt)
+		close(h.resumed)
+	})
+	synctest.Wait()
+}
+
 func (w *world) write() {
 	v := w.volumes[rapid.IntRange(0, 1).Draw(w.t, "volume")]
 	for range rapid.IntRange(1, 4).Draw(w.t, "writes") {
@@ -343,8 +361,8 @@ func (w *world) check() {
 	}
 }
 
-// Whatever processes do at one target, and whenever they die, fail or see old lists: every backup that was committed
-// and not deleted reads back exactly.
+// Whatever processes do at one target, and whenever they die, fail, halt or see old lists: every backup that was
+// committed and not deleted reads back exactly.
 func TestAnyOrder(t *testing.T) {
 	if checks := flag.Lookup("rapid.checks"); lab.Race && checks.Value.String() == checks.DefValue {
 		defer checks.Value.Set(checks.DefValue)
@@ -380,10 +398,11 @@ func anyOrder(t *rapid.T) {
 		for _, run := range w.open {
 			run.w.Close()
 		}
+		w.pruning.Wait()
 	}()
 	actions := []func(){
 		w.write, w.write, w.begin, w.begin, w.begin, w.begin, w.begin, w.begin, w.delete, w.check, w.prune, w.prune,
-		w.damage,
+		w.pruneBeside, w.pruneBeside, w.damage,
 		func() { w.wait([]int{1, 30, 90}) },
 		func() { w.wait([]int{200, 700, 90000, 900000}) },
 		func() { // it fails, is cut off for a while, or dies
@@ -404,7 +423,36 @@ func anyOrder(t *rapid.T) {
 	for range rapid.IntRange(1, 80).Draw(t, "actions") {
 		rapid.SampledFrom(actions).Draw(t, "action")()
 	}
+	w.pruning.Wait()
+	for len(w.open) > 0 {
+		w.commit(0)
+	}
 	w.check()
+	w.empty()
+}
+
+// empty deletes all backups. Whatever happened before, Prune then frees their space.
+func (w *world) empty() {
+	ctx := context.Background()
+	time.Sleep(time.Hour)
+	r := r0(&client{target: w.target, name: "empty", left: -1})
+	list, err := r.List(ctx)
+	for _, b := range list {
+		err = errors.Join(err, r.Delete(ctx, b.ID))
+	}
+	for range 3 {
+		time.Sleep(resumeAge + time.Hour)
+		_, failed := r.Prune(ctx)
+		err = errors.Join(err, failed)
+	}
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	for _, folder := range []string{packFolder, manifestFolder, avoidFolder} {
+		if err := r.store.List(ctx, folder, func(o Object) error { return errors.New(o.Name + " stays") }); err != nil {
+			w.t.Fatal(err)
+		}
+	}
 }
 
 // damage makes a list of packs to avoid unreadable.

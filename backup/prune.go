@@ -2,8 +2,10 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
+	"path"
 	"slices"
 	"sync/atomic"
 
@@ -16,6 +18,9 @@ import (
 // it lists the packs that it would remove (an object in avoidFolder); from then on no run uses them. It removes them
 // when all runs have ended that may not have seen the list: after some minutes, or in a later Prune. Packs that a run
 // has used in the meantime stay. The list goes when everybody sees the removal.
+//
+// Packs may be removed only while their list exists. So a Prune ends all others before it drops a list, and asks before
+// each removal whether it was ended itself: a process that was halted would go on from an old picture.
 func (r *Repository) Prune(ctx context.Context) (freed uint64, err error) {
 	p, err := r.appear(ctx, pruneRuns, runRecord{What: "pruning"})
 	if err != nil {
@@ -72,7 +77,7 @@ func (c *cleaner) plan(ctx context.Context) error {
 	spare := map[runID]bool{}
 	for _, run := range s.running {
 		id := run.id.String()
-		if !run.alive && !run.record.Complete && !run.prunes() {
+		if !run.alive && !run.record.Complete {
 			if _, ok := ended[id]; !ok {
 				if err := c.r.end(ctx, run.id); err != nil {
 					return err
@@ -229,12 +234,7 @@ func (c *cleaner) carryOut(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, run := range s.running {
-		if run.alive && run.prunes() && run.id.String() < c.presence.id.String() {
-			return fmt.Errorf("%w: %s on %s", ErrBusy, run.record.What, run.record.Machine)
-		}
-	}
-	if err := c.presence.check(ctx); err != nil {
+	if err := c.prevail(ctx, &s); err != nil {
 		return err
 	}
 	if err := c.sort(ctx, &s); err != nil {
@@ -277,6 +277,9 @@ func (c *cleaner) carryOut(ctx context.Context) error {
 		}
 	}
 	for _, l := range done {
+		if err := c.check(ctx); err != nil {
+			return err
+		}
 		if err := c.r.store.Delete(ctx, l.name); err != nil {
 			return err
 		}
@@ -284,6 +287,47 @@ func (c *cleaner) carryOut(ctx context.Context) error {
 	t := &tidying{r: c.r, run: c.presence.id, seen: &s, idle: len(busy) == 0, backups: c.backups,
 		deleted: c.deleted}
 	return t.do(ctx)
+}
+
+// prevail makes this Prune the only one, or returns ErrBusy. Two may begin at once, and not see each other before: the
+// lower ID goes on. It forgets the lists that an earlier one has dropped since plan.
+func (c *cleaner) prevail(ctx context.Context, s *survey) error {
+	var rivals []runID
+	for _, run := range s.running {
+		switch id := run.id.String(); {
+		case !run.prunes(), run.record.Complete, c.ended[id]:
+		case run.alive && id < c.presence.id.String():
+			return fmt.Errorf("%w: %s on %s", ErrBusy, run.record.What, run.record.Machine)
+		default:
+			rivals = append(rivals, run.id)
+		}
+	}
+	there, err := c.r.names(ctx, avoidFolder)
+	if err != nil {
+		return err
+	}
+	c.lists = slices.DeleteFunc(c.lists, func(l *avoidList) bool {
+		_, ok := there[path.Base(l.name)]
+		return !ok
+	})
+	if err := c.check(ctx); err != nil {
+		return err
+	}
+	for _, id := range rivals {
+		if err := c.r.end(ctx, id); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// check returns ErrBusy if another Prune has ended this one.
+func (c *cleaner) check(ctx context.Context) error {
+	err := c.presence.check(ctx)
+	if errors.Is(err, ErrExpired) {
+		return fmt.Errorf("%w: it has taken over the pruning", ErrBusy)
+	}
+	return err
 }
 
 // remove deletes and rewrites packs.
@@ -318,20 +362,25 @@ func (c *cleaner) shrink(ctx context.Context, u *usage, pack uint32) error {
 	if !ok {
 		return nil
 	}
-	if len(u.packs[pack]) == 0 {
-		if err := c.r.store.Delete(ctx, c.r.packs.id(pack).name()); err != nil {
+	var rest []byte
+	if len(u.packs[pack]) > 0 {
+		var err error
+		if rest, err = u.rest(ctx, pack, size); rest == nil || err != nil {
 			return err
 		}
-		c.r.tables.drop(pack)
-		c.freed.Add(uint64(size))
-		return nil
 	}
-	if wasted, err := u.wasted(ctx, pack, size); err != nil || !wasted {
+	if err := c.check(ctx); err != nil {
 		return err
 	}
-	left, err := u.rewrite(ctx, pack, size)
-	if err == nil && left < size {
-		c.freed.Add(uint64(size - left))
+	defer c.r.tables.drop(pack)
+	var err error
+	if name := c.r.packs.id(pack).name(); rest == nil {
+		err = c.r.store.Delete(ctx, name)
+	} else {
+		err = c.r.store.Put(ctx, name, rest)
+	}
+	if err == nil {
+		c.freed.Add(uint64(max(size-int64(len(rest)), 0)))
 	}
 	return err
 }

@@ -148,24 +148,22 @@ func (u *usage) wasted(ctx context.Context, pack uint32, size int64) (bool, erro
 	return need < there-there/wasteMin, nil
 }
 
-// rewrite puts a pack without what nobody needs in the place of the old one, and returns its size. Segments and slots
-// keep their numbers, so no map changes, and an old version that a target gives out is right as well. If anything that
-// was read is damaged, the old pack stays: the fault may be in the reading, and the object at the target whole.
-func (u *usage) rewrite(ctx context.Context, pack uint32, size int64) (int64, error) {
+// rest returns a pack without what nobody needs, to take the place of the old one; nil: the old one stays. Segments and
+// slots keep their numbers, so no map changes, and an old version that a target gives out is right as well. If anything
+// that was read is damaged, the old pack stays: the fault may be in the reading, and the object at the target whole.
+func (u *usage) rest(ctx context.Context, pack uint32, size int64) ([]byte, error) {
+	if wasted, err := u.wasted(ctx, pack, size); err != nil || !wasted {
+		return nil, err
+	}
 	id := u.r.packs.id(pack)
-	name := id.name()
-	b, err := u.r.store.Get(ctx, name, 0, objectMax)
+	b, err := u.r.store.Get(ctx, id.name(), 0, objectMax)
 	if err == nil {
 		b, err = u.shrunk(b, pack, id)
 	}
 	if lost(err) {
-		return size, nil
+		return nil, nil
 	}
-	if err == nil {
-		err = u.r.store.Put(ctx, name, b)
-	}
-	u.r.tables.drop(pack)
-	return int64(len(b)), err
+	return b, err
 }
 
 // shrunk returns a pack without what nobody needs. It opens all that it keeps.
