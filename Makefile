@@ -53,7 +53,7 @@ UNRACED := TestNoAllocation TestWriteAllocates TestForwardedWriteAllocates TestB
 	TestResyncOfWhatMoved TestChunkList TestCutWhileFilled TestMapGone TestMetadataGone TestUnreadableMetadata TestSole \
 	TestSoleMissed TestSnapshotsMissed TestSnapshotsAgainstModel TestCloneAgainstModel TestReadOfBadStretch \
 	TestCutIsOneMoment TestResyncShare TestRotatingResync TestLostDiskRate TestScatteredRefused \
-	TestTourBytes TestEachBlockOnce TestForgeryOfForgottenRepeats TestCopyThatFitsOnlyPacked
+	TestTourBytes TestEachBlockOnce TestForgeryOfForgottenRepeats TestCopyThatFitsOnlyPacked TestHaltedPrune
 UNRACED_PATTERN  = ($(shell echo $(UNRACED) | tr ' ' '|'))\b
 UNRACED_PACKAGES = $(shell grep -rlE '^func $(UNRACED_PATTERN)' $(PROMPT_PACKAGES:/...=) | xargs dirname | sort -u)
 # The packages that neither the detector nor lint tests.

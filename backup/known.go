@@ -136,7 +136,7 @@ func (l *printList) add(k *known, p print, at place) {
 // keep takes a list, and drops the oldest ones when there are too many.
 func (k *known) keep(list *printList) {
 	k.lists, k.packs[list.pack] = append(k.lists, list), list
-	for k.count += len(list.prints); k.count > printsMax && len(k.lists) > 1; {
+	for k.count += len(list.prints); k.count > k.r.limits.prints && len(k.lists) > 1; {
 		old := k.lists[0]
 		k.lists = k.lists[1:]
 		k.count -= len(old.prints)

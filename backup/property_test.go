@@ -215,13 +215,19 @@ func (w *world) start(i int) {
 		}
 	}
 	w.open = slices.DeleteFunc(w.open, func(r *openRun) bool { return r.client == i })
+	w.clients[i] = w.connect(w.newClient())
+}
+
+func (w *world) newClient() *client {
 	w.born++
-	r, err := Open(context.Background(), &client{target: w.target, name: fmt.Sprint(w.born), left: -1}, Key{1})
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	r.limits.rewrite = 0
-	w.clients[i] = r
+	return &client{target: w.target, name: fmt.Sprint(w.born), left: -1}
+}
+
+// connect opens the repository with limits that a small target reaches.
+func (w *world) connect(s Store) *Repository {
+	r := r0(s)
+	r.limits.rewrite, r.limits.counted, r.limits.prints = 0, 3, 500
+	return r
 }
 
 func (w *world) begin() {
@@ -303,12 +309,9 @@ func (w *world) prune() {
 
 // pruneBeside has a new process prune while the others go on. It may stand still for a while.
 func (w *world) pruneBeside() {
-	w.born++
-	h := newHalting(&client{target: w.target, name: fmt.Sprint(w.born), left: -1},
-		rapid.IntRange(0, 80).Draw(w.t, "reads"), rapid.Bool().Draw(w.t, "slow"))
+	h := newHalting(w.newClient(), rapid.IntRange(0, 80).Draw(w.t, "reads"), rapid.Bool().Draw(w.t, "slow"))
 	halt := time.Duration(rapid.SampledFrom([]int{0, 200, 700, 2000, 20000}).Draw(w.t, "halt")) * time.Second
-	r := r0(h)
-	r.limits.rewrite = 0
+	r := w.connect(h)
 	w.pruning.Go(func() { r.Prune(context.Background()) })
 	w.pruning.Go(func() {
 		time.Sleep(halt)
@@ -435,7 +438,7 @@ func anyOrder(t *rapid.T) {
 func (w *world) empty() {
 	ctx := context.Background()
 	time.Sleep(time.Hour)
-	r := r0(&client{target: w.target, name: "empty", left: -1})
+	r := w.connect(w.newClient())
 	list, err := r.List(ctx)
 	for _, b := range list {
 		err = errors.Join(err, r.Delete(ctx, b.ID))

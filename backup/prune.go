@@ -204,7 +204,7 @@ func missing(id string) error {
 
 // choose returns the names of the packs that backups need no more, or only a part of.
 func (c *cleaner) choose(ctx context.Context, packs map[uint32]int64) (waste []string, err error) {
-	groups := uint32(len(packs)/usagePacks + 1)
+	groups := uint32(len(packs)/c.r.limits.counted + 1)
 	for group := range groups {
 		u := newUsage(c.r, func(pack uint32) bool { return pack%groups == group })
 		for id := range c.backups {
@@ -246,7 +246,7 @@ func (c *cleaner) carryOut(ctx context.Context) error {
 		}
 	}
 	busy := s.busy(c.ended)
-	ready := map[uint32]bool{}
+	ready := map[uint32]*avoidList{}
 	var done []*avoidList
 	for _, l := range c.lists {
 		if !l.Settled {
@@ -263,7 +263,7 @@ func (c *cleaner) carryOut(ctx context.Context) error {
 		done = append(done, l)
 		for _, name := range l.Packs {
 			if id, ok := parsePackName(name); ok {
-				ready[c.r.packs.number(id)] = true
+				ready[c.r.packs.number(id)] = l
 			}
 		}
 	}
@@ -321,19 +321,31 @@ func (c *cleaner) prevail(ctx context.Context, s *survey) error {
 	return nil
 }
 
-// check returns ErrBusy if another Prune has ended this one.
+var errTakenOver = fmt.Errorf("%w: it has taken over the pruning", ErrBusy)
+
+// check returns an error if another Prune has ended this one. The object that says so stays for a day.
 func (c *cleaner) check(ctx context.Context) error {
 	err := c.presence.check(ctx)
 	if errors.Is(err, ErrExpired) {
-		return fmt.Errorf("%w: it has taken over the pruning", ErrBusy)
+		return errTakenOver
 	}
 	return err
 }
 
+// holds is check for the packs of a list. After a halt of days only the missing list tells of the other Prune.
+func (c *cleaner) holds(ctx context.Context, l *avoidList) error {
+	if _, err := c.r.store.Get(ctx, l.name, 0, 1); errors.Is(err, ErrNoObject) {
+		return errTakenOver
+	} else if err != nil {
+		return err
+	}
+	return c.check(ctx)
+}
+
 // remove deletes and rewrites packs.
-func (c *cleaner) remove(ctx context.Context, ready map[uint32]bool) error {
+func (c *cleaner) remove(ctx context.Context, ready map[uint32]*avoidList) error {
 	list := slices.Collect(maps.Keys(ready))
-	for part := range slices.Chunk(list, usagePacks) {
+	for part := range slices.Chunk(list, c.r.limits.counted) {
 		wanted := map[uint32]bool{}
 		for _, pack := range part {
 			wanted[pack] = true
@@ -347,7 +359,7 @@ func (c *cleaner) remove(ctx context.Context, ready map[uint32]bool) error {
 		work, ctx := errgroup.WithContext(ctx)
 		work.SetLimit(uploads)
 		for _, pack := range part {
-			work.Go(func() error { return c.shrink(ctx, u, pack) })
+			work.Go(func() error { return c.shrink(ctx, u, pack, ready[pack]) })
 		}
 		if err := work.Wait(); err != nil {
 			return err
@@ -356,8 +368,8 @@ func (c *cleaner) remove(ctx context.Context, ready map[uint32]bool) error {
 	return nil
 }
 
-// shrink removes a pack, or the part of it that is not needed.
-func (c *cleaner) shrink(ctx context.Context, u *usage, pack uint32) error {
+// shrink removes a pack of a list, or the part of it that is not needed.
+func (c *cleaner) shrink(ctx context.Context, u *usage, pack uint32, l *avoidList) error {
 	size, ok := c.sizes[pack]
 	if !ok {
 		return nil
@@ -369,7 +381,7 @@ func (c *cleaner) shrink(ctx context.Context, u *usage, pack uint32) error {
 			return err
 		}
 	}
-	if err := c.check(ctx); err != nil {
+	if err := c.holds(ctx, l); err != nil {
 		return err
 	}
 	defer c.r.tables.drop(pack)

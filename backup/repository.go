@@ -74,6 +74,8 @@ type limits struct {
 	settle time.Duration
 	// rewrite is the smallest pack that is rewritten without what nobody needs.
 	rewrite int64
+	// counted is usagePacks, and prints is printsMax.
+	counted, prints int
 }
 
 // Create makes a repository at an empty target.
@@ -112,8 +114,9 @@ func Open(ctx context.Context, store Store, key Key) (*Repository, error) {
 	rest := b[len(markerMagic):]
 	r := &Repository{store: store, secrets: newSecrets(key, rest[:saltBytes]),
 		tables: newLRU[uint32, *packTable](4096), texts: newLRU[layerText, []byte](32),
-		limits: limits{lease: 10 * time.Minute, settle: settleTime, rewrite: 64 << 10},
-		heads:  map[string]*Backup{}, gone: map[string]bool{}}
+		heads: map[string]*Backup{}, gone: map[string]bool{}}
+	r.limits = limits{lease: 10 * time.Minute, settle: settleTime, rewrite: 64 << 10, counted: usagePacks,
+		prints: printsMax}
 	r.packs.numbers = map[packID]uint32{}
 	r.samples.init()
 	if text, err := r.secrets.open(rest[saltBytes:], marker, 0); err != nil || string(text) != markerText {

@@ -88,7 +88,7 @@ func (v *verification) run(ctx context.Context, id string) (err error) {
 	if err != nil {
 		return err
 	}
-	groups := uint32(packs/usagePacks + 1)
+	groups := uint32(packs/v.r.limits.counted + 1)
 	for group := range groups {
 		u := newUsage(v.r, func(pack uint32) bool { return pack%groups == group })
 		for _, id := range ids {
