@@ -37,12 +37,17 @@ type faults struct {
 	// meanwhile is called once, before the call that comes after wait others: what another node does at that moment.
 	meanwhile func()
 	wait      int
+	// pause is called before each call, if steps run side by side.
+	pause func()
 }
 
 var errFault = errors.New("a fault of the test")
 
 // call runs f, or fails.
 func (f *faults) call(do func() error) error {
+	if f.pause != nil {
+		f.pause()
+	}
 	if f.wait--; f.meanwhile != nil && f.wait < 0 {
 		other := f.meanwhile
 		f.meanwhile = nil

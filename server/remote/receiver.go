@@ -152,12 +152,27 @@ func mayReceive(state *State, r *Relation, term uint64) error {
 	return nil
 }
 
+// changeInTurn is change for a call that goes on in the turn of its change, and edit never returns nil. The relation is
+// read again after the change, and may be in a later turn by then. That turn belongs to another call (ONE-SENDER).
+func (rc *Receiver) changeInTurn(ctx context.Context, id uuid.UUID, edit func(*State, *Relation) (*Change, error)) (
+	*State, *Relation, error) {
+	var x *Change
+	state, r, err := rc.change(ctx, id, func(state *State, r *Relation) (_ *Change, err error) {
+		x, err = edit(state, r)
+		return x, err
+	})
+	if err == nil && r.Turn != x.Relation.Turn {
+		return nil, nil, ErrOvertaken
+	}
+	return state, r, err
+}
+
 // Aim implements Other.
 func (rc *Receiver) Aim(ctx context.Context, a *Aim) (*Standing, error) {
 	resumed := false
 	// First the record forgets what it knows of the content: if this call is interrupted, the next one rolls back
 	// again.
-	state, r, err := rc.change(ctx, a.ID, func(state *State, r *Relation) (*Change, error) {
+	state, r, err := rc.changeInTurn(ctx, a.ID, func(state *State, r *Relation) (*Change, error) {
 		if err := mayReceive(state, r, a.Term); err != nil {
 			return nil, err
 		}
@@ -205,7 +220,7 @@ func (rc *Receiver) Aim(ctx context.Context, a *Aim) (*Standing, error) {
 			return nil, err
 		}
 	}
-	state, r, err = rc.change(ctx, a.ID, func(state *State, r *Relation) (*Change, error) {
+	state, r, err = rc.changeInTurn(ctx, a.ID, func(state *State, r *Relation) (*Change, error) {
 		if err := mayReceive(state, r, a.Term); err != nil {
 			return nil, err
 		}
@@ -382,7 +397,7 @@ func (rc *Receiver) dropEarly(ctx context.Context, id uuid.UUID, early *cluster.
 		}
 	}
 	var moment cluster.Point
-	_, r, err := rc.change(ctx, id, func(state *State, r *Relation) (*Change, error) {
+	_, r, err := rc.changeInTurn(ctx, id, func(state *State, r *Relation) (*Change, error) {
 		if err := arrived(state, r); err != nil {
 			return nil, err
 		}
