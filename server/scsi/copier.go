@@ -208,9 +208,8 @@ func (c *copier) proceed() {
 		c.end(errStopped)
 		return
 	}
-	from, err := c.from.allowed()
+	from, err := c.mayRead()
 	if err != nil {
-		c.failedFrom = true
 		c.end(err)
 		return
 	}
@@ -245,6 +244,13 @@ func (c *copier) proceed() {
 		return
 	}
 	c.request(copyAsking, &c.from, from, OpExtents, nil)
+}
+
+// mayRead checks the rights to the source, and blames a refusal on it.
+func (c *copier) mayRead() (StateID, error) {
+	id, err := c.from.allowed()
+	c.failedFrom = err != nil
+	return id, err
 }
 
 // request submits the current piece.
@@ -377,7 +383,7 @@ func (c *copier) choose() {
 		c.write(OpUnmap)
 		return
 	}
-	id, err := c.from.allowed()
+	id, err := c.mayRead()
 	if err != nil {
 		c.end(err)
 		return
