@@ -107,6 +107,19 @@ func TestFormats(t *testing.T) {
 	}
 }
 
+// A cluster that a guest has zeroed keeps its old bytes in the file, and reads as zeros.
+func TestQcow2ZeroedCluster(t *testing.T) {
+	want := bytes.Repeat([]byte{1}, 128<<10)
+	path := filepath.Join(t.TempDir(), "image")
+	qemuImg(t, "convert", "-f", "raw", "-O", "qcow2", save(t, "disk.img", want), path)
+	if out, err := exec.Command("qemu-io", "-c", "write -z 0 64k", path).CombinedOutput(); err != nil {
+		t.Fatalf("qemu-io: %v\n%s", err, out)
+	}
+	if clear(want[:64<<10]); !bytes.Equal(content(t, path, 0), want) {
+		t.Error("another content")
+	}
+}
+
 // The images that we write are whole for QEMU and for ourselves.
 func TestQcow2Writer(t *testing.T) {
 	for _, size := range []int64{sector, outCluster, 40<<20 + sector, 1200 << 20} {
@@ -189,6 +202,9 @@ func TestRefusals(t *testing.T) {
 	}
 	child := filepath.Join(t.TempDir(), "child")
 	qemuImg(t, "create", "-q", "-f", "qcow2", "-F", "raw", "-b", small, child)
+	base, changes := filepath.Join(t.TempDir(), "base.vmdk"), filepath.Join(t.TempDir(), "changes.vmdk")
+	qemuImg(t, "convert", "-f", "raw", "-O", "vmdk", small, base)
+	qemuImg(t, "create", "-q", "-f", "vmdk", "-F", "vmdk", "-b", base, changes)
 	vmdkChild := save(t, "far.vmdk", []byte("# Disk DescriptorFile\nversion=1\nCID=fffffffe\nparentCID=ffffffff\n"+
 		"createType=\"monolithicFlat\"\nRW 2048 FLAT \""+small+"\" 0\n"))
 	// The same in a file with data: its header says that the description begins at sector 200.
@@ -208,6 +224,13 @@ func TestRefusals(t *testing.T) {
 		"cut":              {edited(func(b []byte) []byte { return b[:300000] }), "incomplete"},
 		"clusters":         {edited(func(b []byte) []byte { b[23] = 60; return b }), "damaged"},
 		"table":            {edited(func(b []byte) []byte { b[43] = 1; return b }), "incomplete"},
+		"version":          {edited(func(b []byte) []byte { b[7] = 4; return b }), "version 4"},
+		"encrypted":        {edited(func(b []byte) []byte { b[35] = 2; return b }), "encrypted"},
+		"data file":        {edited(func(b []byte) []byte { b[79] |= featureExternal; return b }), "another file"},
+		"compression":      {edited(func(b []byte) []byte { b[79] |= featureZstd; return b }), "unknown way"},
+		"short table":      {edited(func(b []byte) []byte { b[39] = 0; return b }), "0 entries"},
+		"cut in the data":  {edited(func(b []byte) []byte { return b[:len(b)-100_000] }), "behind the end"},
+		"VMDK of changes":  {changes, "only the changes"},
 		"not sectors":      {save(t, "x", make([]byte, 1000)), "sectors"},
 		"empty":            {save(t, "x", nil), "empty"},
 		"archive":          {save(t, "x", append(append(make([]byte, 257), "ustar"...), make([]byte, 250)...)), "tar"},

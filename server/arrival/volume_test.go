@@ -403,6 +403,22 @@ func TestWriteOfDroppedSession(t *testing.T) {
 	}
 }
 
+// A write that waits for content does not keep the buffer that it has borrowed.
+func TestBorrowedWriteWaits(t *testing.T) {
+	_, s, _, v := restoring(t)
+	s.gone.Store(true)
+	done, want := make(chan error), bytes.Repeat([]byte{1}, 512)
+	lent := bytes.Clone(want)
+	v.Submit(&replication.Request{Op: replication.OpWrite, Off: 20<<20 + 512, Len: 512, Data: lent, Borrowed: true,
+		Done: func(r *replication.Request) { done <- r.Err }})
+	clear(lent)
+	s.gone.Store(false)
+	read := &replication.Request{Op: replication.OpRead, Off: 20<<20 + 512, Len: 512, Data: make([]byte, 512)}
+	if err := errors.Join(<-done, ask(v, read)); err != nil || !bytes.Equal(read.Data, want) {
+		t.Errorf("the sector begins with %x, %v", read.Data[:8], err)
+	}
+}
+
 // A node can close while a write waits for a block that the volume below will never read.
 func TestCloseDuringWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
