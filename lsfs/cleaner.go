@@ -2,6 +2,7 @@ package lsfs
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 )
@@ -40,6 +41,7 @@ type cleaner struct {
 	vain  int       // checkpoints since a segment was emptied or became free
 	ops   int64     // operations at the last tick
 	ahead time.Time // cleanAhead does nothing earlier
+	taken []uint32  // segments that cleanAhead has emptied, until they are free or returning
 }
 
 // cleanStore is what the cleaner needs of the store.
@@ -245,7 +247,7 @@ func (c *cleaner) cleanAhead() {
 		return
 	}
 	// Emptied segments count as garbage until two checkpoints are durable, so the aim is judged without them.
-	coming := c.segs.Returning()
+	coming := c.segs.Returning() + c.leaving()
 	dead := func() int64 { return c.store.Room().Garbage - int64(coming)*int64(c.segs.Bytes) }
 	enough := func() bool { return over && dead() < aim || !over && c.store.levels().free+coming >= ample }
 	if enough() {
@@ -268,10 +270,24 @@ func (c *cleaner) cleanAhead() {
 			return
 		}
 		c.crew.empty(n, why)
+		c.taken = append(c.taken, n)
 	}
 	if over && coming >= max(l.span/4, 1) {
 		c.store.askCheckpoint()
 	}
+}
+
+// leaving counts the segments that cleanAhead has emptied, and that do not count as returning yet: a helper is at work
+// on them, or their pages leave with the next checkpoint.
+func (c *cleaner) leaving() int32 {
+	_, done := c.core.checkpoints()
+	c.segs.Inspect(func() {
+		c.taken = slices.DeleteFunc(c.taken, func(n uint32) bool {
+			seg := c.segs.At(n)
+			return seg.Returning() || !seg.Emptying() && (seg.Live() > 0 || !seg.Cleaned(done))
+		})
+	})
+	return int32(len(c.taken))
 }
 
 // full records whether the pool is full, that is, whether the cleaner finds nothing to free.

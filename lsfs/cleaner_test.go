@@ -349,6 +349,9 @@ func TestCleaningAheadEnds(t *testing.T) {
 				}
 				seq++
 				host.must(host.write(1, seq, vol.BlockNo(at), data))
+				if err := s.checkpoint(); err != nil { // so some segments have pages
+					t.Fatal(err)
+				}
 			}
 			lacking := func() int64 {
 				synctest.Wait()
@@ -362,7 +365,7 @@ func TestCleaningAheadEnds(t *testing.T) {
 				return n
 			}
 			before := lacking()
-			time.Sleep(2 * cleanTick)
+			time.Sleep(10 * cleanTick) // later ticks must count what the first has emptied
 			if after := lacking(); before < 20 || after < -4 || after > 4 {
 				t.Errorf("%s: %d segments were lacking, and now %d are", name, before, after)
 			}
