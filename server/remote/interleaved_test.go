@@ -7,6 +7,9 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/twinsan/twinsan/server/cluster/state"
+	"github.com/twinsan/twinsan/vol"
 )
 
 // paused is a step that stands still between two of its calls.
@@ -73,9 +76,9 @@ func TestRunGoesOnLate(t *testing.T) {
 	}
 }
 
-// Nodes and administrators of both clusters work at the same time, and each may stand still between any two calls. Each
-// complete snapshot of the copies is one moment of the volumes. Unless somebody forces a side, hosts find what they have
-// written wherever the volumes go.
+// Nodes and administrators of both clusters work at the same time, and each may stand still between any two calls. The
+// volume is written, and grows. Each complete snapshot of the copies is one moment of it. Unless somebody forces a side,
+// hosts find what they have written wherever the volume goes.
 func TestInterleaved(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		p := newPair(t, 1)
@@ -88,7 +91,8 @@ func TestInterleaved(t *testing.T) {
 		if forced {
 			names = append(names, "failover", "reverse")
 		}
-		live := func(side int) []byte { return p.sides[side].live(p.relation(side).Members[0].Volume) }
+		volume := func(side int) vol.ID { return p.relation(side).Members[0].Volume }
+		live := func(side int) []byte { return p.sides[side].live(volume(side)) }
 		written := bytes.Clone(live(0))
 		check := func() {
 			p.check()
@@ -110,7 +114,12 @@ func TestInterleaved(t *testing.T) {
 			hosts := !slices.ContainsFunc(running, func(s *paused) bool { return s.name == "reverse" })
 			for side := range p.sides {
 				if hosts && p.relation(side).Open() {
-					p.write(side, 0, turn%8, byte(turn+1))
+					blocks := len(live(side)) / block
+					if turn%5 == 0 {
+						blocks++
+						p.sides[side].must(&state.ResizeVolume{Volume: volume(side), SizeBytes: uint64(blocks * block)})
+					}
+					p.write(side, 0, blocks-1-turn%5, byte(turn+1))
 					written = bytes.Clone(live(side))
 				}
 			}
