@@ -4,11 +4,13 @@ import (
 	"bytes"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
 	"testing"
 	"time"
+	"uuid"
 
 	"github.com/twinsan/twinsan/replication"
 	"github.com/twinsan/twinsan/server/cluster/seal"
@@ -263,5 +265,39 @@ func TestRotateTwice(t *testing.T) {
 	}
 	for _, m := range []*member{a, b, w} {
 		m.settled(t, old)
+	}
+}
+
+// Each kind of secret opens after a rotation, when the old key is gone. Without its key no backup can be read.
+func TestRotateKeepsSecrets(t *testing.T) {
+	t.Parallel()
+	_, a, b, w := full(t)
+	ctx := testContext(t)
+	want := []string{"secret-of-host", "mutual-of-host", "secret-of-discovery", "mutual-of-discovery",
+		"https://example.com/hook", "token-of-remote", "key-of-backups"}
+	must(a.AddHost(ctx, HostSpec{Name: "h", Initiators: []string{"iqn.2026-11.x:h"}, User: "u", Secret: want[0],
+		MutualUser: "t", MutualSecret: want[1]}))(t)
+	must(a.AddAlertReceiver(ctx, AlertReceiver{Name: "ops", Kind: AlertWebhook, Server: "https://example.com"},
+		want[4]))(t)
+	must(a.SetRemote(ctx, Remote{Name: "far", Cluster: uuid.UUID{1}, Addresses: []string{"10.0.0.2:7443"},
+		CA: []byte("ca")}, want[5], false))(t)
+	old := a.State().Cluster.CA
+	if err := errors.Join(
+		a.SetDiscovery(ctx, DiscoverySpec{Mode: DiscoveryCHAP, User: "u", Secret: want[2], MutualUser: "t",
+			MutualSecret: want[3]}),
+		a.SetBackupTarget(ctx, BackupTarget{Name: "nas", Directory: "/mnt/nas"}, want[6], true),
+		a.RotateKeys(ctx, nil)); err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range []*member{a, b, w} {
+		m.settled(t, old)
+	}
+	s := b.State()
+	host, hostMutual, hostErr := b.Secrets(s.Host("h"))
+	discovery, discoveryMutual, discoveryErr := b.DiscoverySecrets(&s.Discovery)
+	got := []string{host, hostMutual, discovery, discoveryMutual, must(b.AlertSecret(s.AlertReceiver("ops")))(t),
+		must(b.RemoteToken(s.Remote("far")))(t), must(b.BackupSecret(s.BackupTarget("nas")))(t)}
+	if err := errors.Join(hostErr, discoveryErr); err != nil || !slices.Equal(got, want) {
+		t.Errorf("%q, %v", got, err)
 	}
 }
