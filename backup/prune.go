@@ -145,7 +145,7 @@ func (c *cleaner) sort(ctx context.Context, s *survey) error {
 		}
 	}
 	for _, run := range s.running {
-		if _, ok := s.backups[run.id.String()]; !ok && c.deleted[run.record.Since] {
+		if _, ok := s.backups[run.id.String()]; !ok && c.deleted[run.record.Since] && run.age <= resumeAge {
 			c.deleted[run.record.Since] = false
 		}
 	}

@@ -55,3 +55,19 @@ func TestDeletedWhileRestored(t *testing.T) {
 		}
 	})
 }
+
+// A Prune has died after it removed the packs of a deleted backup. A restore that was refused then leaves its record.
+// That holds up the next Prune for a week, and not for ever.
+func TestRefusedRestoreExpires(t *testing.T) {
+	inScene(t, func(x *scene) {
+		x.delete(x.first)
+		x.must(x.m.Delete(x.Context(), packOf(x.T, x.m, x.first)))
+		if err := r0(x.m).Reserve(x.Context(), "late", x.first.ID); !errors.Is(err, ErrNoBackup) {
+			x.Fatal(err)
+		}
+		time.Sleep(resumeAge + time.Hour)
+		if x.prune(); len(x.objects(manifestFolder)) > 0 {
+			x.Error("the backup stays")
+		}
+	})
+}
