@@ -13,7 +13,7 @@
 //
 //	writer, known                  a backup is made; blocks that are there already
 //	content, read                  a backup is read
-//	prune, tidy, survey            space is freed
+//	prune, rivals, tidy, survey    space is freed
 //	verify, usage, packer          damaged packs; the packs that backups need; new packs
 //	lost, takeover, reserve        backups that are missing; a run that another node goes on with; restores
 //	list, avoid, run               which backups exist, which packs no run may use, which runs are under way

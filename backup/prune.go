@@ -2,7 +2,6 @@ package backup
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"path"
@@ -19,8 +18,7 @@ import (
 // when all runs have ended that may not have seen the list: after some minutes, or in a later Prune. Packs that a run
 // has used in the meantime stay. The list goes when everybody sees the removal.
 //
-// Packs may be removed only while their list exists. So a Prune ends all others before it drops a list, and asks before
-// each removal whether it was ended itself: a process that was halted would go on from an old picture.
+// Packs may be removed only while their list exists. rivals.go keeps that true beside other Prunes.
 func (r *Repository) Prune(ctx context.Context) (freed uint64, err error) {
 	p, err := r.appear(ctx, pruneRuns, runRecord{What: "pruning"})
 	if err != nil {
@@ -234,7 +232,10 @@ func (c *cleaner) carryOut(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := c.prevail(ctx, &s); err != nil {
+	if err := c.forgetDropped(ctx); err != nil {
+		return err
+	}
+	if err := c.presence.prevail(ctx, s.running, c.ended); err != nil {
 		return err
 	}
 	if err := c.sort(ctx, &s); err != nil {
@@ -277,7 +278,7 @@ func (c *cleaner) carryOut(ctx context.Context) error {
 		}
 	}
 	for _, l := range done {
-		if err := c.check(ctx); err != nil {
+		if err := c.presence.mayPrune(ctx); err != nil {
 			return err
 		}
 		if err := c.r.store.Delete(ctx, l.name); err != nil {
@@ -289,57 +290,14 @@ func (c *cleaner) carryOut(ctx context.Context) error {
 	return t.do(ctx)
 }
 
-// prevail makes this Prune the only one, or returns ErrBusy. Two may begin at once, and not see each other before: the
-// lower ID goes on. It forgets the lists that an earlier one has dropped since plan.
-func (c *cleaner) prevail(ctx context.Context, s *survey) error {
-	var rivals []runID
-	for _, run := range s.running {
-		switch id := run.id.String(); {
-		case !run.prunes(), run.record.Complete, c.ended[id]:
-		case run.alive && id < c.presence.id.String():
-			return fmt.Errorf("%w: %s on %s", ErrBusy, run.record.What, run.record.Machine)
-		default:
-			rivals = append(rivals, run.id)
-		}
-	}
+// forgetDropped forgets the lists that an earlier Prune has dropped since plan, or just before.
+func (c *cleaner) forgetDropped(ctx context.Context) error {
 	there, err := c.r.names(ctx, avoidFolder)
-	if err != nil {
-		return err
-	}
 	c.lists = slices.DeleteFunc(c.lists, func(l *avoidList) bool {
 		_, ok := there[path.Base(l.name)]
 		return !ok
 	})
-	if err := c.check(ctx); err != nil {
-		return err
-	}
-	for _, id := range rivals {
-		if err := c.r.end(ctx, id); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-var errTakenOver = fmt.Errorf("%w: it has taken over the pruning", ErrBusy)
-
-// check returns an error if another Prune has ended this one. The object that says so stays for a day.
-func (c *cleaner) check(ctx context.Context) error {
-	err := c.presence.check(ctx)
-	if errors.Is(err, ErrExpired) {
-		return errTakenOver
-	}
 	return err
-}
-
-// holds is check for the packs of a list. After a halt of days only the missing list tells of the other Prune.
-func (c *cleaner) holds(ctx context.Context, l *avoidList) error {
-	if _, err := c.r.store.Get(ctx, l.name, 0, 1); errors.Is(err, ErrNoObject) {
-		return errTakenOver
-	} else if err != nil {
-		return err
-	}
-	return c.check(ctx)
 }
 
 // remove deletes and rewrites packs.
@@ -381,7 +339,7 @@ func (c *cleaner) shrink(ctx context.Context, u *usage, pack uint32, l *avoidLis
 			return err
 		}
 	}
-	if err := c.holds(ctx, l); err != nil {
+	if err := c.presence.mayRemove(ctx, l); err != nil {
 		return err
 	}
 	defer c.r.tables.drop(pack)

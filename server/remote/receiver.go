@@ -152,8 +152,8 @@ func mayReceive(state *State, r *Relation, term uint64) error {
 	return nil
 }
 
-// changeInTurn is change for a call that goes on in the turn of its change, and edit never returns nil. The relation is
-// read again after the change, and may be in a later turn by then. That turn belongs to another call (ONE-SENDER).
+// changeInTurn is change for a call that goes on in the turn of its change; edit always makes one. The relation is read
+// again after the change, and may be in a later turn by then. That turn belongs to another call (ONE-SENDER).
 func (rc *Receiver) changeInTurn(ctx context.Context, id uuid.UUID, edit func(*State, *Relation) (*Change, error)) (
 	*State, *Relation, error) {
 	var x *Change
