@@ -389,25 +389,10 @@ func TestBuffersUsedAgain(t *testing.T) {
 	}
 }
 
-// late is a store that lists what was written only after a while.
-type late struct {
-	*memory
-	by time.Duration
-}
-
-func (l late) List(ctx context.Context, folder string, each func(Object) error) error {
-	return l.memory.List(ctx, folder, func(o Object) error {
-		if time.Since(o.Modified) < l.by {
-			return nil
-		}
-		return each(o)
-	})
-}
-
 // Backups are made, found and freed at a target that lists late.
 func TestListsLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := late{newMemory(), 20 * time.Second}
+		m := hiding{newMemory(), func(o Object) bool { return time.Since(o.Modified) < 20*time.Second }}
 		r := create(t, m)
 		data := make([]byte, 2<<20)
 		lab.Fill(rand.New(rand.NewPCG(11, 6)), data)

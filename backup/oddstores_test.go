@@ -97,23 +97,20 @@ func (u *unaware) Put(ctx context.Context, name string, data []byte) error {
 }
 
 func (u *unaware) List(ctx context.Context, folder string, each func(Object) error) error {
-	return u.memory.List(ctx, folder, func(o Object) error {
-		if strings.HasPrefix(o.Name, runFolder+pruneRuns) && o.Name != u.own && time.Now().Before(u.until) {
-			return nil
-		}
-		return each(o)
-	})
+	return hiding{u.memory, func(o Object) bool {
+		return strings.HasPrefix(o.Name, runFolder+pruneRuns) && o.Name != u.own && time.Now().Before(u.until)
+	}}.List(ctx, folder, each)
 }
 
 // hiding is a store that leaves some objects out of its lists.
 type hiding struct {
 	*memory
-	hides func(name string) bool
+	hides func(Object) bool
 }
 
 func (h hiding) List(ctx context.Context, folder string, each func(Object) error) error {
 	return h.memory.List(ctx, folder, func(o Object) error {
-		if h.hides(o.Name) {
+		if h.hides(o) {
 			return nil
 		}
 		return each(o)

@@ -427,10 +427,11 @@ func anyOrder(t *rapid.T) {
 		rapid.SampledFrom(actions).Draw(t, "action")()
 	}
 	w.pruning.Wait()
+	w.check()
 	for len(w.open) > 0 {
 		w.commit(0)
+		w.check()
 	}
-	w.check()
 	w.empty()
 }
 

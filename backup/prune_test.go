@@ -140,7 +140,7 @@ func TestPruneOfUnexplainedPack(t *testing.T) {
 	inScene(t, func(x *scene) {
 		x.data[0]++
 		b := x.commit(x.begin("new"))
-		_, err := r0(hiding{x.m, func(name string) bool { return strings.HasSuffix(name, b.ID) }}).Prune(x.Context())
+		_, err := r0(hiding{x.m, func(o Object) bool { return strings.HasSuffix(o.Name, b.ID) }}).Prune(x.Context())
 		if err == nil || !strings.Contains(err.Error(), b.ID) {
 			x.Errorf("Prune: %v", err)
 		}
@@ -154,7 +154,7 @@ func TestPruneBesideUnlistedBackup(t *testing.T) {
 		w := x.begin("new")
 		x.delete(x.first)
 		manifest, record := manifestFolder+w.backup.ID, w.presence.name
-		wait := x.beside(hiding{x.m, func(name string) bool { return name == manifest }})
+		wait := x.beside(hiding{x.m, func(o Object) bool { return o.Name == manifest }})
 		time.Sleep(time.Minute)
 		b := x.commit(w)
 		x.must(wait())
@@ -179,7 +179,7 @@ func TestForgedDeletion(t *testing.T) {
 	})
 }
 
-// While the map of a backup cannot be read, nobody knows what it needs. Prune removes nothing.
+// Prune removes nothing while a backup's map is unreadable: any pack may belong to that backup.
 func TestPruneBesideDamagedMap(t *testing.T) {
 	inScene(t, func(x *scene) {
 		r := r0(x.m)

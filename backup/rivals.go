@@ -19,7 +19,7 @@ func (p *presence) prevail(ctx context.Context, running []seenRun, ended map[str
 		switch id := run.id.String(); {
 		case !run.prunes(), run.record.Complete, ended[id]:
 		case run.alive && id < p.id.String():
-			return fmt.Errorf("%w: %s on %s", ErrBusy, run.record.What, run.record.Machine)
+			return run.refusal()
 		default:
 			rivals = append(rivals, run.id)
 		}

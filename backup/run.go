@@ -74,7 +74,7 @@ func (r *Repository) appear(ctx context.Context, folder string, record runRecord
 			switch {
 			case other.name == p.name:
 			case other.alive:
-				err = fmt.Errorf("%w: %s on %s", ErrBusy, other.record.What, other.record.Machine)
+				err = other.refusal()
 			case !other.record.Complete:
 				p.dead = append(p.dead, other)
 			case other.age > r.limits.settle:
@@ -246,6 +246,11 @@ func (r *Repository) runs(ctx context.Context, folder, own string) (runs []seenR
 		runs = append(runs, run)
 	}
 	return runs, now, nil
+}
+
+// refusal is the error for a run that has to wait for this one.
+func (s *seenRun) refusal() error {
+	return fmt.Errorf("%w: %s on %s", ErrBusy, s.record.What, s.record.Machine)
 }
 
 // prunes returns true for a run of Prune, and not of a Writer.

@@ -12,16 +12,14 @@ func TestEndedRunCompletesNothing(t *testing.T) {
 	inScene(t, func(x *scene) {
 		w := x.begin("new")
 		record, manifest := w.presence.name, manifestFolder+w.backup.ID
-		x.m.set(func() {
-			x.m.before = func(op, name string) error {
-				if op == "put" && name == manifest {
-					x.Error("the ended run writes its manifest")
-				}
-				if op == "put" && name == record {
-					return errFault
-				}
-				return nil
+		x.beforePut(func(name string) error {
+			if name == manifest {
+				x.Error("the ended run writes its manifest")
 			}
+			if name == record {
+				return errFault
+			}
+			return nil
 		})
 		x.delete(x.first)
 		time.Sleep(time.Hour)
@@ -39,13 +37,11 @@ func TestEndedAtTheManifest(t *testing.T) {
 	inScene(t, func(x *scene) {
 		w := x.begin("new")
 		manifest, ended := manifestFolder+w.backup.ID, endedFolder+w.backup.ID
-		x.m.set(func() {
-			x.m.before = func(op, name string) error {
-				if op == "put" && name == manifest {
-					x.m.objects[ended] = memoryObject{}
-				}
-				return nil
+		x.beforePut(func(name string) error {
+			if name == manifest {
+				x.m.objects[ended] = memoryObject{}
 			}
+			return nil
 		})
 		if _, err := w.Commit(); !errors.Is(err, ErrExpired) || len(x.objects(manifest)) > 0 {
 			x.Errorf("Commit: %v; %d manifests", err, len(x.objects(manifest)))
@@ -73,13 +69,11 @@ func TestLeftoversWait(t *testing.T) {
 	inScene(t, func(x *scene) {
 		x.data[0]++
 		w := x.begin("new")
-		x.m.set(func() {
-			x.m.before = func(op, name string) error {
-				if op == "put" && name == manifestFolder+w.backup.ID {
-					return errFault
-				}
-				return nil
+		x.beforePut(func(name string) error {
+			if name == manifestFolder+w.backup.ID {
+				return errFault
 			}
+			return nil
 		})
 		if _, err := w.Commit(); !errors.Is(err, errFault) {
 			x.Fatalf("Commit: %v", err)

@@ -105,8 +105,21 @@ func (x *scene) listPack() (user Backup) {
 	w := x.begin("user")
 	x.delete(x.first)
 	x.prune()
-	defer time.Sleep(time.Hour)
-	return x.commit(w)
+	user = x.commit(w)
+	time.Sleep(time.Hour)
+	return user
+}
+
+// beforePut has the target call f before it stores an object. An error makes the request fail.
+func (x *scene) beforePut(f func(name string) error) {
+	x.m.set(func() {
+		x.m.before = func(op, name string) error {
+			if op != "put" {
+				return nil
+			}
+			return f(name)
+		}
+	})
 }
 
 // objects returns the objects of a folder.
