@@ -85,7 +85,7 @@ func TestSnapshotOfGrowingVolume(t *testing.T) {
 func TestAbandonedSnapshotOfGrowingVolume(t *testing.T) {
 	t.Parallel()
 	g, ctx := newGrowing(t), t.Context()
-	id, err := g.n.cluster.TakeSnapshots(ctx, "r", cluster.SnapshotSpec{Name: "monday", Volumes: []vol.ID{g.id}})
+	id, _, err := g.n.cluster.TakeSnapshots(ctx, "r", cluster.SnapshotSpec{Name: "monday", Volumes: []vol.ID{g.id}})
 	if err != nil {
 		t.Fatal(err)
 	}

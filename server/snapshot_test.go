@@ -158,7 +158,7 @@ func TestSnapshots(t *testing.T) {
 		}
 	}
 
-	lost, err := a.cluster.TakeSnapshots(ctx, "lost", cluster.SnapshotSpec{Name: "lost", Volumes: []vol.ID{db}})
+	lost, _, err := a.cluster.TakeSnapshots(ctx, "lost", cluster.SnapshotSpec{Name: "lost", Volumes: []vol.ID{db}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -193,14 +193,14 @@ func TestSnapshots(t *testing.T) {
 	}
 
 	// Abandoned snapshots are cleaned up: a snapshot that was not taken goes, with its half.
-	left, err := a.cluster.TakeSnapshots(ctx, "left", cluster.SnapshotSpec{Name: "left", Volumes: []vol.ID{db, volumes["log"].ID}})
+	left, _, err := a.cluster.TakeSnapshots(ctx, "left", cluster.SnapshotSpec{Name: "left", Volumes: []vol.ID{db, volumes["log"].ID}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := a.Snapshots.stepAt(ctx, a.cluster.State(), SnapshotStep{Act: ActTake, Volume: db, Snapshot: left}); err != nil {
 		t.Fatal(err)
 	}
-	taken, err := a.cluster.TakeSnapshots(ctx, "taken", cluster.SnapshotSpec{Name: "taken", Volumes: []vol.ID{db}})
+	taken, _, err := a.cluster.TakeSnapshots(ctx, "taken", cluster.SnapshotSpec{Name: "taken", Volumes: []vol.ID{db}})
 	if err != nil {
 		t.Fatal(err)
 	}

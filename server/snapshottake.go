@@ -18,10 +18,12 @@ const (
 	snapshotTries = 3
 	// outcomeMax bounds the search for the outcome of a failed snapshot; afterwards the keeper goes on with it.
 	outcomeMax = 10 * time.Second
+	// firstCallMax is how long a repeated request waits for the call that has recorded its group.
+	firstCallMax = replication.FreezeMax + time.Second
 )
 
 // snapshotTaker takes snapshots of one or several volumes at one moment. It has no state of its own: another node
-// can go on with what it began.
+// can find out how it ended.
 type snapshotTaker struct {
 	cluster snapshotRecord
 	owners  stepper
@@ -31,8 +33,9 @@ type snapshotTaker struct {
 type snapshotRecord interface {
 	synced
 	State() *cluster.State
-	// TakeSnapshots records a group of snapshots as pending, or finds the group of a repeated request.
-	TakeSnapshots(ctx context.Context, request string, x cluster.SnapshotSpec) (group vol.ID, err error)
+	Await(ctx context.Context, ok func(*cluster.State) bool) error
+	// TakeSnapshots records a group of snapshots as pending (own), or finds the group of a repeated request.
+	TakeSnapshots(ctx context.Context, request string, x cluster.SnapshotSpec) (group vol.ID, own bool, err error)
 	SnapshotsTaken(ctx context.Context, group vol.ID) error
 	SnapshotsFailed(ctx context.Context, group vol.ID, reason string) error
 }
@@ -44,28 +47,32 @@ type stepper interface {
 
 // take records the snapshots as pending, takes them, and records them as ready. After a failure it finds out
 // whether they exist, so that nothing is left behind.
-func (t *snapshotTaker) take(ctx context.Context, request string, x cluster.SnapshotSpec) (group vol.ID, err error) {
+func (t *snapshotTaker) take(ctx context.Context, request string, x cluster.SnapshotSpec) (vol.ID, error) {
 	name := x.Name
 	for try := 0; ; try++ {
-		once := request
+		once, last := request, try+1 == snapshotTries
 		if try > 0 {
 			once = fmt.Sprintf("%s/%d", request, try)
 		}
-		group, err = t.cluster.TakeSnapshots(ctx, once, x)
+		group, own, err := t.cluster.TakeSnapshots(ctx, once, x)
 		if err != nil {
 			return 0, err
 		}
 		state := t.cluster.State()
 		list := state.SnapshotGroup(group)
-		if len(list) == 0 {
+		switch {
+		case len(list) == 0 && !last && state.SnapshotNamed(x.Volumes[0], name) != nil:
+			continue // a later try of this request has taken it, or the name is refused
+		case len(list) == 0:
 			return 0, fmt.Errorf("snapshot %s was given up: %w", name, ErrNotFound)
-		}
-		if list[0].State == cluster.SnapshotReady {
+		case list[0].State == cluster.SnapshotReady:
 			return group, nil // a repeated request
-		}
-		err = t.takeGroup(ctx, state, list)
-		if err == nil {
-			err = t.complete(ctx, group)
+		case !own && len(list) > 1:
+			err = t.awaitFirstCall(ctx, group)
+		default:
+			if err = t.takeGroup(ctx, state, list); err == nil {
+				err = t.complete(ctx, group)
+			}
 		}
 		if err == nil {
 			return group, nil
@@ -79,11 +86,27 @@ func (t *snapshotTaker) take(ctx context.Context, request string, x cluster.Snap
 			return group, nil
 		case unknown != nil:
 			return 0, fmt.Errorf("snapshot %s: %w: %w (the owner is silent: %w)", name, ErrOutcomeUnknown, err, unknown)
-		case ctx.Err() == nil && try+1 < snapshotTries && errors.Is(err, ErrNotReady):
+		case ctx.Err() == nil && !last && errors.Is(err, ErrNotReady):
 			continue
 		}
 		return 0, fmt.Errorf("snapshot %s was not taken: %w", name, err)
 	}
+}
+
+// awaitFirstCall waits until the call that has recorded a group has taken it. No other call may go on with that group
+// (C6): the snapshots that exist would keep their moment, and the others would get a later one.
+func (t *snapshotTaker) awaitFirstCall(ctx context.Context, group vol.ID) error {
+	ctx, cancel := context.WithTimeout(ctx, firstCallMax)
+	defer cancel()
+	var s *cluster.Snapshot
+	err := t.cluster.Await(ctx, func(state *cluster.State) bool {
+		s = state.Snapshot(group)
+		return s == nil || s.State == cluster.SnapshotReady
+	})
+	if err != nil || s == nil {
+		return fmt.Errorf("an earlier call of this request has not finished it: %w", ErrNotReady)
+	}
+	return nil
 }
 
 // complete records a group as ready, when the owners have taken its snapshots.

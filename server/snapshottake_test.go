@@ -32,14 +32,18 @@ func (b *snapshotBook) State() *cluster.State {
 	return &s
 }
 
-func (b *snapshotBook) TakeSnapshots(_ context.Context, request string, x cluster.SnapshotSpec) (vol.ID, error) {
+func (b *snapshotBook) TakeSnapshots(_ context.Context, request string, x cluster.SnapshotSpec) (vol.ID, bool, error) {
 	b.asked = append(b.asked, request)
 	group := vol.ID(100 * len(b.asked))
 	for i, v := range x.Volumes {
 		b.state.Snapshots = append(b.state.Snapshots, &cluster.Snapshot{ID: group + vol.ID(i), Group: group, Volume: v,
 			Name: x.Name, State: cluster.SnapshotPending})
 	}
-	return group, nil
+	return group, true, nil
+}
+
+func (b *snapshotBook) Await(context.Context, func(*cluster.State) bool) error {
+	panic("no request is repeated")
 }
 
 func (b *snapshotBook) SnapshotsTaken(_ context.Context, group vol.ID) error {

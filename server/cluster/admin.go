@@ -62,7 +62,7 @@ func (c *Changes) CreateVolume(ctx context.Context, spec VolumeSpec) (*Volume, e
 	if c.State().Cluster.FeatureLevel >= state.LevelFilling {
 		x.Filling = spec.Filling
 	}
-	r, err := c.proposeOnce(ctx, spec.RequestID, &x)
+	r, err := c.proposeOnce(ctx, spec.RequestID, c.now(), &x)
 	if err != nil {
 		return nil, err
 	}

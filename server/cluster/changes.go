@@ -25,6 +25,6 @@ type quorum interface {
 	// proposeSync commits a command. State shows its effect afterwards; a refusal is an error.
 	proposeSync(ctx context.Context, cmd state.Command) (state.Result, error)
 	// proposeOnce is like proposeSync, but commits only the first command with the same request id, if the id is not
-	// empty.
-	proposeOnce(ctx context.Context, request string, cmd state.Command) (state.Result, error)
+	// empty. now is the time of the command.
+	proposeOnce(ctx context.Context, request string, now time.Time, cmd state.Command) (state.Result, error)
 }

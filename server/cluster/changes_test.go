@@ -51,7 +51,7 @@ func (a *alone) proposeSync(_ context.Context, x state.Command) (state.Result, e
 	return r, r.Err()
 }
 
-func (a *alone) proposeOnce(ctx context.Context, _ string, x state.Command) (state.Result, error) {
+func (a *alone) proposeOnce(ctx context.Context, _ string, _ time.Time, x state.Command) (state.Result, error) {
 	return a.proposeSync(ctx, x)
 }
 

@@ -16,16 +16,23 @@ import (
 // TakeSnapshots records that a snapshot of each volume is about to be taken, all at one moment. It returns the id of
 // the first; the others have the next ids, in the order of the ids of the volumes. They are pending until
 // SnapshotsTaken or SnapshotsFailed is called with the first id. Repeated calls with one request have the effect of one
-// call. Errors: ErrNotFound, ErrExists, ErrInvalid, ErrRefused (a limit), ErrNoQuorum.
-func (c *Changes) TakeSnapshots(ctx context.Context, request string, x SnapshotSpec) (vol.ID, error) {
+// call; own says that it was this one. Errors: ErrNotFound, ErrExists, ErrInvalid, ErrRefused (a limit), ErrNoQuorum.
+func (c *Changes) TakeSnapshots(ctx context.Context, request string, x SnapshotSpec) (group vol.ID, own bool,
+	err error) {
 	ctx, cancel := adminContext(ctx)
 	defer cancel()
 	x.Volumes = slices.Sorted(slices.Values(x.Volumes))
 	if c.State().Cluster.FeatureLevel < state.LevelFilling {
 		x.Until = time.Time{}
 	}
-	r, err := c.proposeOnce(ctx, request, &x)
-	return vol.ID(r.ID), err
+	now := c.now()
+	r, err := c.proposeOnce(ctx, request, now, &x)
+	if err != nil {
+		return 0, false, err
+	}
+	// The record has the time of the command that made it, to the nanosecond.
+	s := c.State().Snapshot(vol.ID(r.ID))
+	return vol.ID(r.ID), s != nil && s.Created.Equal(now), nil
 }
 
 // KeepSnapshots lets temporary snapshots stay until a later time.
@@ -88,7 +95,7 @@ func (c *Changes) CloneVolume(ctx context.Context, snapshot vol.ID, spec VolumeS
 	rand.Read(x.NAA[:])
 	x.NAA[0] = 0x30 | x.NAA[0]&0x0f
 	x.Serial = strings.ToUpper(hex.EncodeToString(x.UUID[:8]))
-	r, err := c.proposeOnce(ctx, spec.RequestID, x)
+	r, err := c.proposeOnce(ctx, spec.RequestID, c.now(), x)
 	if err != nil {
 		return nil, err
 	}
