@@ -26,7 +26,7 @@ type mover struct {
 type ownerRecord interface {
 	memberState
 	Prefer(ctx context.Context, volume vol.ID, node replication.NodeID) error
-	RemoveReplica(ctx context.Context, volume vol.ID, node replication.NodeID) error
+	RemoveReplica(ctx context.Context, volume vol.ID, node replication.NodeID, beside []replication.NodeID) error
 }
 
 // move has the owner of a volume hand it over, and returns when this node's state shows the new owner.
@@ -114,8 +114,10 @@ func (mv *mover) destination(state *cluster.State, parts *serving, v *cluster.Vo
 	return to
 }
 
-// dropReplica removes a replica. If its node owns the volume, the volume moves first.
-func (mv *mover) dropReplica(ctx context.Context, id vol.ID, from replication.NodeID) error {
+// dropReplica removes a replica, if the nodes of beside are still in sync. If its node owns the volume, the volume
+// moves first.
+func (mv *mover) dropReplica(ctx context.Context, id vol.ID, from replication.NodeID,
+	beside ...replication.NodeID) error {
 	return unlessConflict(ctx, func() error {
 		state, err := mv.find.newest(ctx)
 		if err != nil {
@@ -134,7 +136,7 @@ func (mv *mover) dropReplica(ctx context.Context, id vol.ID, from replication.No
 				return err
 			}
 		}
-		return mv.cluster.RemoveReplica(ctx, id, from)
+		return mv.cluster.RemoveReplica(ctx, id, from, beside)
 	})
 }
 

@@ -139,7 +139,13 @@ func (rs *Replicas) RemoveReplica(ctx context.Context, volume, node string, forc
 	if dryRun {
 		return described, nil
 	}
-	if err := rs.mover.dropReplica(ctx, v.ID, gone.ID); err != nil {
+	var beside []replication.NodeID
+	for _, n := range state.Nodes {
+		if slices.Contains(good, n.Name) {
+			beside = append(beside, n.ID)
+		}
+	}
+	if err := rs.mover.dropReplica(ctx, v.ID, gone.ID, beside...); err != nil {
 		return nil, err
 	}
 	return rs.find.described(ctx, v.ID)

@@ -59,8 +59,9 @@ type steward struct {
 type ownerMover interface {
 	// move makes another node the owner of a volume.
 	move(ctx context.Context, state *cluster.State, v *cluster.Volume, to *cluster.Node, ownerOnly bool) error
-	// dropReplica removes a copy on a node; if that node owns the volume, the volume moves first.
-	dropReplica(ctx context.Context, id vol.ID, from replication.NodeID) error
+	// dropReplica removes a copy on a node, if those of beside are still in sync. If that node owns the volume, the
+	// volume moves first.
+	dropReplica(ctx context.Context, id vol.ID, from replication.NodeID, beside ...replication.NodeID) error
 }
 
 // look does the next steps, if this node leads the quorum and serves.
@@ -107,7 +108,8 @@ func (w *steward) finishMoves(ctx context.Context, state *cluster.State) (troubl
 	return trouble
 }
 
-// succeed lets a new replica take the place of the old one.
+// succeed lets a new replica take the place of the old one. state may be old by now: the operation may be cancelled, or
+// the new replica out of sync.
 func (w *steward) succeed(ctx context.Context, state *cluster.State, v *cluster.Volume, o *cluster.Operation) error {
 	if v.Record.Owner == o.From {
 		to := state.Node(o.To)
@@ -121,7 +123,7 @@ func (w *steward) succeed(ctx context.Context, state *cluster.State, v *cluster.
 			return err
 		}
 	}
-	return w.mover.dropReplica(ctx, v.ID, o.From)
+	return w.mover.dropReplica(ctx, v.ID, o.From, o.To)
 }
 
 // evacuate begins to move the replicas of nodes that are evacuated or lost.

@@ -221,11 +221,13 @@ func TestUpkeepOfReplicas(t *testing.T) {
 	v := l.settled(a, "vm", "a", "b", "c")
 	l.operation(c, o.ID, status.OperationDone)
 	l.same(a, "vm")
+	var three outdated
 	l.await("no risk", func() error {
 		s, err := c.Status(ctx)
 		if err == nil && (!s.Risk.Survives || s.Health != status.Healthy) {
 			err = fmt.Errorf("risk %+v, %s, problems %+v", s.Risk, s.Health, s.Problems)
 		}
+		three = outdated{c.Replicas.find.observed, s, c.cluster.State()}
 		return err
 	})
 	for wrong, want := range map[[2]string]error{{"vm", third}: ErrExists, {"none", "a"}: ErrNotFound, {"vm", "z"}: ErrNotFound} {
@@ -265,6 +267,7 @@ func TestUpkeepOfReplicas(t *testing.T) {
 		t.Errorf("dry run: %v", err)
 	}
 	mustKeepForRepair(t, a, rest[0], rest[1])
+	three.mustKeep(t, a, rest[0], owner)
 
 	// A copy moves back to the node that has none, and then everything leaves a node.
 	if o, err = c.Replicas.AddReplica(ctx, "vm", owner, rest[0]); err != nil {
@@ -621,5 +624,29 @@ func mustKeepForRepair(t *testing.T, n *Node, node, other string) {
 	_, hurt, err := (&Maintenance{find: find, cluster: n.cluster}).SetMaintenance(t.Context(), node, true, false, true)
 	if err != nil || !strings.Contains(strings.Join(hurt, ";"), "lost device") {
 		t.Errorf("maintenance: %q, %v", hurt, err)
+	}
+}
+
+// outdated is what a caller has seen of the cluster a while ago.
+type outdated struct {
+	observed
+	status *status.Status
+	state  *cluster.State
+}
+
+func (o outdated) Status(context.Context) (*status.Status, error) { return o.status, nil }
+
+// mustKeep checks that the copy of volume vm on a node stays, if those who remove it count on one that is gone by now.
+func (o outdated) mustKeep(t *testing.T, n *Node, node, gone string) {
+	t.Helper()
+	replicas := &Replicas{find: finder{n.cluster, o}, mover: n.mover}
+	if _, err := replicas.RemoveReplica(t.Context(), "vm", node, false, false); !errors.Is(err, ErrRefused) {
+		t.Fatalf("the second of two removals at the same time: %v", err)
+	}
+	moving := *o.state
+	moving.Operations = []*cluster.Operation{{Kind: cluster.OperationMove, State: cluster.OperationRunning,
+		Volume: moving.VolumeNamed("vm").ID, From: moving.NodeNamed(node).ID, To: moving.NodeNamed(gone).ID}}
+	if err := (&steward{mover: n.mover}).finishMoves(t.Context(), &moving); !errors.Is(err, ErrRefused) {
+		t.Fatalf("the end of a move that was cancelled: %v", err)
 	}
 }

@@ -47,13 +47,22 @@ func (c *Changes) AddReplica(ctx context.Context, id vol.ID, node, replaces repl
 }
 
 // RemoveReplica removes the replica on a node from a volume; the node frees it. It is refused (ErrRefused) for the
-// owner and for the last good copy.
-func (c *Changes) RemoveReplica(ctx context.Context, id vol.ID, node replication.NodeID) error {
+// owner and for the last good copy, and unless all nodes of beside are in sync at that moment: the caller has seen
+// their copies, and counts on them.
+func (c *Changes) RemoveReplica(ctx context.Context, id vol.ID, node replication.NodeID,
+	beside []replication.NodeID) error {
 	ctx, cancel := adminContext(ctx)
 	defer cancel()
 	v, err := c.recordOf(ctx, id)
 	if err != nil {
 		return err
+	}
+	for _, other := range beside {
+		if !v.Record.Has(other) {
+			s := c.State()
+			return errorf(ErrRefused, "the copy of volume %s on %s stays, because %s has none in sync any more\n"+
+				"  see: twinsan volume show %[1]s", v.Name, s.NodeName(node), s.NodeName(other))
+		}
 	}
 	_, err = c.proposeSync(ctx, &state.RemoveReplica{Volume: id, Expect: v.Record.Epoch, Node: node})
 	return err
