@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -35,22 +34,6 @@ func (vs *Volumes) SetReserved(ctx context.Context, name string, reserve bool) (
 		}
 	}
 	return vs.find.described(ctx, v.ID)
-}
-
-// reserveNew reserves room for a volume that was just made, or deletes the volume when that fails.
-func (vs *Volumes) reserveNew(ctx context.Context, id vol.ID) error {
-	state, err := vs.find.newest(ctx)
-	if err != nil {
-		return err
-	}
-	v := state.Volume(id)
-	if v == nil || v.Reserved {
-		return nil // a repeated call
-	}
-	if _, err = vs.SetReserved(ctx, v.Name, true); err != nil {
-		return errors.Join(err, vs.cluster.DeleteVolume(ctx, id, false))
-	}
-	return nil
 }
 
 func copiesOf(v *cluster.Volume) (nodes []replication.NodeID) {

@@ -55,8 +55,15 @@ func TestReserve(t *testing.T) {
 		}
 		return nil
 	})
-	if _, err = a.Volumes.CreateVolume(ctx, VolumeSpec{Name: "thin", Size: 100 << 20, AnyHost: true}); err != nil {
+	thin := VolumeSpec{Name: "thin", Size: 100 << 20, AnyHost: true, RequestID: "r"}
+	if _, err = a.Volumes.CreateVolume(ctx, thin); err != nil {
 		t.Fatal(err)
+	}
+	thin.Reserve = true // the node of the first call has failed before it asked for room
+	_, err = b.Volumes.CreateVolume(ctx, thin)
+	refused("a repeated request", err, "node b lacks ")
+	if b.cluster.State().VolumeNamed("thin") == nil {
+		t.Fatal("a repeated request has destroyed the volume of the first")
 	}
 	_, err = b.Volumes.SetReserved(ctx, "thin", true)
 	refused("the same of a volume that is there", err, "node b lacks ")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"uuid"
 
 	"github.com/twinsan/twinsan/replication"
 	"github.com/twinsan/twinsan/server/cluster"
@@ -59,14 +60,18 @@ func (vs *Volumes) CreateVolume(ctx context.Context, spec VolumeSpec) (*status.V
 			away = append(away, m.ID)
 		}
 	}
+	own := uuid.New()
 	v, err := vs.cluster.CreateVolume(ctx, cluster.VolumeSpec{
 		Name: spec.Name, SizeBytes: spec.Size, BlockBytes: spec.LogicalBlock, Hosts: spec.Hosts, AnyHost: spec.AnyHost,
-		NoDedup: !spec.Dedup, NoCompress: !spec.Compress, RequestID: spec.RequestID,
+		NoDedup: !spec.Dedup, NoCompress: !spec.Compress, RequestID: spec.RequestID, UUID: own,
 		PhysicalBytes: spec.PhysicalBlock, Thick: spec.Thick, MirroredRAM: spec.MirroredRAM,
 		StrictReads: spec.StrictReads, Copies: int(min(spec.Copies, 255)), Away: away, Filling: spec.Filling,
 	})
 	if err == nil && spec.Reserve {
-		err = vs.reserveNew(ctx, v.ID)
+		_, err = vs.SetReserved(ctx, v.UUID.String(), true)
+		if err != nil && v.UUID == own { // the volume of an earlier call of this request may have data
+			err = errors.Join(err, vs.cluster.DeleteVolume(ctx, v.ID, false))
+		}
 	}
 	if err != nil {
 		return nil, err

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/subtle"
@@ -46,6 +47,8 @@ type VolumeSpec struct {
 	Filling string
 	// RequestID makes a repeated call return the volume of the first; may be empty.
 	RequestID string
+	// UUID is for a caller that has to tell its own volume from that of an earlier call; zero: a random one.
+	UUID uuid.UUID
 }
 
 // CreateVolume makes a volume. Its replicas go to the data nodes with the fewest replicas; of these, the node that owns
@@ -72,7 +75,7 @@ func (c *Changes) CreateVolume(ctx context.Context, spec VolumeSpec) (*Volume, e
 // NewVolume gives a volume its identity.
 func NewVolume(spec VolumeSpec) state.CreateVolume {
 	x := state.CreateVolume{
-		Name: spec.Name, UUID: uuid.New(), SizeBytes: spec.SizeBytes, BlockBytes: spec.BlockBytes,
+		Name: spec.Name, UUID: cmp.Or(spec.UUID, uuid.New()), SizeBytes: spec.SizeBytes, BlockBytes: spec.BlockBytes,
 		Dedup: !spec.NoDedup, Compress: !spec.NoCompress, Thin: !spec.Thick, AnyHost: spec.AnyHost, Hosts: spec.Hosts,
 		PhysicalBytes: spec.PhysicalBytes, MirroredRAM: spec.MirroredRAM, StrictReads: spec.StrictReads,
 		Copies: uint8(min(spec.Copies, 255)),

@@ -2,12 +2,8 @@ package cluster
 
 import (
 	"context"
-	"crypto/rand"
-	"encoding/hex"
 	"slices"
-	"strings"
 	"time"
-	"uuid"
 
 	"github.com/twinsan/twinsan/server/cluster/state"
 	"github.com/twinsan/twinsan/vol"
@@ -87,14 +83,7 @@ func (c *Changes) LockSnapshots(ctx context.Context, ids []vol.ID, keep time.Dur
 func (c *Changes) CloneVolume(ctx context.Context, snapshot vol.ID, spec VolumeSpec) (*Volume, error) {
 	ctx, cancel := adminContext(ctx)
 	defer cancel()
-	x := &state.CloneVolume{Snapshot: snapshot}
-	x.Name, x.UUID, x.SizeBytes, x.BlockBytes, x.PhysicalBytes = spec.Name, uuid.New(), spec.SizeBytes, spec.BlockBytes,
-		spec.PhysicalBytes
-	x.Dedup, x.Compress, x.Thin, x.AnyHost, x.Hosts = !spec.NoDedup, !spec.NoCompress, !spec.Thick, spec.AnyHost,
-		spec.Hosts
-	rand.Read(x.NAA[:])
-	x.NAA[0] = 0x30 | x.NAA[0]&0x0f
-	x.Serial = strings.ToUpper(hex.EncodeToString(x.UUID[:8]))
+	x := &state.CloneVolume{CreateVolume: NewVolume(spec), Snapshot: snapshot}
 	r, err := c.proposeOnce(ctx, spec.RequestID, c.now(), x)
 	if err != nil {
 		return nil, err
