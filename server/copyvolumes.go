@@ -51,7 +51,11 @@ func (c *copyVolumes) RollBack(ctx context.Context, volume vol.ID, s *cluster.Sn
 	if err := c.owners.mayReturn(ctx, SnapshotStep{Volume: volume, Turn: turn}); err != nil {
 		return err
 	}
-	if err := w.Zeros(0, c.cluster.State().Volume(volume).Record.SizeBytes); err != nil {
+	v := c.cluster.State().Volume(volume)
+	if v == nil {
+		return fmt.Errorf("volume %d: %w", volume, ErrNotFound)
+	}
+	if err := w.Zeros(0, v.Record.SizeBytes); err != nil {
 		return err
 	}
 	return w.Flush()

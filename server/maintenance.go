@@ -294,21 +294,22 @@ func (mt *Maintenance) RemoveNode(ctx context.Context, name string, lost, inUse,
 		if at < 0 || v.State == status.VolumeDeleting {
 			continue
 		}
+		known := state.Volume(v.ID)
+		if known == nil {
+			return nil, fmt.Errorf("volume %s has just been made, try again: %w", v.Name, ErrNotReady)
+		}
 		held = append(held, v.Name)
 		good := slices.ContainsFunc(v.Replicas, func(r status.Replica) bool {
 			return r.Node != name && r.State == status.ReplicaInSync
 		})
-		recorded := slices.ContainsFunc(state.Volume(v.ID).Record.InSync, func(id replication.NodeID) bool {
-			return id == node.ID
-		})
-		if recorded && !good && (m == nil || m.State == status.NodeDown) { // a running node can hand it on: see below
+		// A running node can hand it on: see below.
+		if known.Record.Has(node.ID) && !good && (m == nil || m.State == status.NodeDown) {
 			return nil, fmt.Errorf("%w: node %s has the last good copy of volume %s\n  start the node; or, when it "+
 				"is lost: twinsan volume promote %s --node NODE --force, or delete the volume", ErrRefused, name,
 				v.Name, v.Name)
 		}
 		effects = append(effects, fmt.Sprintf("volume %s loses its copy there", v.Name))
-		if to, _ := status.Refuge(state, s, state.Volume(v.ID), node); to != nil &&
-			!status.Leaving(state, v.ID, node.ID) {
+		if to, _ := status.Refuge(state, s, known, node); to != nil && !status.Leaving(state, v.ID, node.ID) {
 			anew = append(anew, v.Name)
 		}
 	}

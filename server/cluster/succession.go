@@ -23,14 +23,14 @@ func (c *Cluster) succeed(n replication.NodeID, err error) {
 	if f.Error() != nil {
 		return
 	}
-	voter := false
+	voter, state := false, c.State()
 	for _, s := range f.Configuration().Servers {
 		id := nodeOf(s.ID)
 		switch {
 		case s.Suffrage != raft.Voter || id == n:
 		case id == c.id.Node:
 			voter = true
-		case id < c.id.Node && c.State().Node(id) != nil && c.State().Node(id).Role == RoleData:
+		case id < c.id.Node && state.Node(id) != nil && state.Node(id).Role == RoleData:
 			return // the data node with the lowest id begins it
 		}
 	}
