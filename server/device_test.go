@@ -143,9 +143,11 @@ func TestForgetAndRebuild(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	l, c, n := solo(t)
-	if _, err := setup.RebuildStore(ctx, c, nil, false); !errors.Is(err, ErrRefused) ||
-		!strings.Contains(err.Error(), "stop it first") {
-		t.Fatalf("rebuild of a running node: %v", err)
+	for _, devices := range [][]string{nil, {filepath.Join(c.DataDir, "new")}} {
+		if _, err := setup.RebuildStore(ctx, c, devices, false); !errors.Is(err, ErrRefused) ||
+			!strings.Contains(err.Error(), "stop it first") {
+			t.Fatalf("rebuild of a running node on %v: %v", devices, err)
+		}
 	}
 	second := filepath.Join(c.DataDir, "disk1")
 	d, err := n.ChangeDevice(ctx, DeviceChange{Action: DeviceAdd, Node: "a", Path: second, Size: 256 << 20,

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -139,8 +140,11 @@ func (k *storeLoss) flags(c *cobra.Command) {
 // guard refuses while this node has the last good copy of a volume, as far as it knows.
 func (k *storeLoss) guard(a *app, file *config.Config) error {
 	names, err := setup.OnlyCopies(file)
+	if errors.Is(err, setup.ErrRuns) && !k.dryRun {
+		return err // else the node could be stopped during the question, with its copies unchecked
+	}
 	if err != nil || len(names) == 0 || k.force {
-		return nil // the command itself will report the error
+		return nil // without a stored state the node knows of no copy
 	}
 	text := fmt.Sprintf("as far as node %s knows, it has the last good copy of %s", file.Name,
 		strings.Join(names, ", "))

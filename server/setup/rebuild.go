@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/lsfs/device"
@@ -17,12 +18,23 @@ import (
 	"github.com/twinsan/twinsan/server/pool"
 )
 
+// ErrRuns refuses work on the files of a node that runs.
+var ErrRuns = fmt.Errorf("%w: the node runs\n  stop it first: systemctl stop twinsan", cluster.ErrRefused)
+
+// orRuns turns the error of a locked data directory into ErrRuns.
+func orRuns(err error) error {
+	if errors.Is(err, syscall.EWOULDBLOCK) {
+		return ErrRuns
+	}
+	return err
+}
+
 // OnlyCopies names the volumes of which this machine's node has the last good copy, by the state of the cluster that
-// the node has stored. The node must not be running.
+// the node has stored. The node must not be running (ErrRuns).
 func OnlyCopies(c *config.Config) (names []string, err error) {
 	state, self, err := cluster.LastKnown(c.DataDir)
 	if err != nil {
-		return nil, err
+		return nil, orRuns(err)
 	}
 	for _, v := range state.LastGoodCopies(self) {
 		if v.Record.Epoch > 1 {
@@ -44,7 +56,7 @@ func ForgetDevice(c *config.Config, id string, dryRun bool) error {
 	if lock, err := cluster.LockDir(c.DataDir); err == nil {
 		defer lock.Close()
 	} else if !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%w: %w\n  does the node run? stop it first: systemctl stop twinsan", cluster.ErrRefused, err)
+		return orRuns(err)
 	}
 	record, err := pool.Read(c.DataDir)
 	if err != nil {
@@ -97,6 +109,11 @@ func RebuildStore(ctx context.Context, c *config.Config, devices []string, wipe 
 	if id.Role == cluster.RoleWitness {
 		return nil, fmt.Errorf("%w: node %s is a witness and stores nothing", cluster.ErrInvalid, c.Name)
 	}
+	lock, err := cluster.LockDir(c.DataDir) // new devices do not show that the node runs
+	if err != nil {
+		return nil, orRuns(err)
+	}
+	defer lock.Close()
 	capacity := c.Store.CapacityDevices
 	if len(devices) == 0 {
 		if devices, capacity, err = remaining(c); err != nil {
@@ -115,9 +132,7 @@ func RebuildStore(ctx context.Context, c *config.Config, devices []string, wipe 
 		if x, err := device.Open(d, device.Options{}); err == nil {
 			_ = x.Close()
 		} else if !errors.Is(err, os.ErrNotExist) {
-			return nil, fmt.Errorf("%w: %w\n  does the node run? stop it first: systemctl stop twinsan",
-				cluster.ErrRefused,
-				err)
+			return nil, fmt.Errorf("%w: %w", cluster.ErrRefused, err)
 		}
 	}
 	// From here on the node has no pool until formatPool has made one.

@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 
 	"github.com/twinsan/twinsan/lsfs/device"
 	"github.com/twinsan/twinsan/server/cluster"
@@ -38,10 +37,8 @@ func PlanReset(ctx context.Context, c *config.Config, forget bool) (*Reset, erro
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, fmt.Errorf("%w: this machine is no node (%s has no %s)", cluster.ErrNotFound, c.DataDir,
 			IdentityFile)
-	case errors.Is(err, syscall.EWOULDBLOCK):
-		return nil, fmt.Errorf("%w: the node runs\n  stop it first: systemctl stop twinsan", cluster.ErrRefused)
 	case err != nil:
-		return nil, err
+		return nil, orRuns(err)
 	}
 	r.Cluster, r.Node = standing.Cluster, standing.Node
 	switch {
@@ -93,7 +90,7 @@ func neverMet(dataDir string) bool {
 func (r *Reset) Erase() error {
 	lock, err := cluster.LockDir(r.DataDir)
 	if err != nil {
-		return fmt.Errorf("%w: the node runs: %w", cluster.ErrRefused, err)
+		return orRuns(err)
 	}
 	defer lock.Close()
 	if record, err := pool.Read(r.DataDir); err == nil {

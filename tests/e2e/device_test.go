@@ -159,6 +159,27 @@ func TestLostDisk(t *testing.T) {
 	load.check(r.c.URL(node, v.LUN))
 }
 
+// TestLastCopyStays: commands that give up a pool are refused while its node runs, and while it has the last good copy.
+func TestLastCopyStays(t *testing.T) {
+	t.Parallel()
+	scenario(t)
+	r := up(t, lab.Options{DeviceSize: "1G", Volumes: []string{"demo:64M"}})
+	v := r.volume("demo")
+	dir := r.c.Node(v.Owner).Dir
+	refused := func(why string) {
+		for _, command := range [][]string{{"rebuild", "--devices", filepath.Join(dir, "new.img")}, {"salvage"}} {
+			args := slices.Concat([]string{"store"}, command, []string{"--config", filepath.Join(dir, "twinsan.toml")})
+			if out, err := lab.Run(r.ctx, *program, args...); err == nil || !strings.Contains(err.Error(), why) {
+				t.Errorf("store %s: %v %s; want %q before any question", command[0], err, out, why)
+			}
+		}
+	}
+	refused("stop it first")
+	r.cli("volume", "replica", "remove", "demo", v.Other(), "--force", "--yes")
+	r.demo("kill", v.Owner)
+	refused("has the last good copy of demo")
+}
+
 // TestLostCapacityDisk loses a capacity disk for good under verified load. The node opens its pool without it, and
 // fetches its blocks from the other node by itself, even if it is killed meanwhile. -image-mib is the size of the data,
 // 896 at least.
