@@ -65,7 +65,7 @@ func (c *Changes) CreateVolume(ctx context.Context, spec VolumeSpec) (*Volume, e
 	if c.State().Cluster.FeatureLevel >= state.LevelFilling {
 		x.Filling = spec.Filling
 	}
-	r, err := c.proposeOnce(ctx, spec.RequestID, c.now(), &x)
+	r, err := c.proposeOnce(ctx, requestFor(spec.RequestID, x.Name), c.now(), &x)
 	if err != nil {
 		return nil, err
 	}

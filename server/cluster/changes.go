@@ -2,9 +2,11 @@ package cluster
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/twinsan/twinsan/server/cluster/state"
+	"github.com/twinsan/twinsan/vol"
 )
 
 // Changes has the operations of administrators on the state, and the queries that they need. Each change checks its
@@ -27,4 +29,13 @@ type quorum interface {
 	// proposeOnce is like proposeSync, but commits only the first command with the same request id, if the id is not
 	// empty. now is the time of the command.
 	proposeOnce(ctx context.Context, request string, now time.Time, cmd state.Command) (state.Result, error)
+}
+
+// requestFor ties the request id of a client to what it asks for: a name, and what that is made of. A client that uses
+// an id again for something else must not be told that this exists. An empty id stays empty.
+func requestFor(id, name string, of ...vol.ID) string {
+	if id == "" {
+		return ""
+	}
+	return fmt.Sprintf("%q %q %d", id, name, of)
 }

@@ -22,7 +22,7 @@ func (c *Changes) TakeSnapshots(ctx context.Context, request string, x SnapshotS
 		x.Until = time.Time{}
 	}
 	now := c.now()
-	r, err := c.proposeOnce(ctx, request, now, &x)
+	r, err := c.proposeOnce(ctx, requestFor(request, x.Name, x.Volumes...), now, &x)
 	if err != nil {
 		return 0, false, err
 	}
@@ -84,7 +84,7 @@ func (c *Changes) CloneVolume(ctx context.Context, snapshot vol.ID, spec VolumeS
 	ctx, cancel := adminContext(ctx)
 	defer cancel()
 	x := &state.CloneVolume{CreateVolume: NewVolume(spec), Snapshot: snapshot}
-	r, err := c.proposeOnce(ctx, spec.RequestID, c.now(), x)
+	r, err := c.proposeOnce(ctx, requestFor(spec.RequestID, x.Name, snapshot), c.now(), x)
 	if err != nil {
 		return nil, err
 	}

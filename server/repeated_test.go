@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"testing"
@@ -91,6 +92,29 @@ func TestGroupOfRepeatedRequest(t *testing.T) {
 				t.Errorf("a repetition after the snapshots were deleted: %v", err)
 			}
 		})
+	}
+}
+
+// A client uses a request id again for something else, as a browser does with an old page. It gets what it asks for.
+func TestRequestIDUsedAgain(t *testing.T) {
+	t.Parallel()
+	d, ctx := newDatabase(t), t.Context()
+	for i, x := range []Snapshot{{Volume: "db", Name: "monday"}, {Volume: "db", Name: "friday"},
+		{Volume: "log", Name: "friday"}} {
+		got, err := d.n.Snapshots.CreateSnapshots(ctx, x.Name, []string{x.Volume}, "r")
+		if err != nil || got[0].Name != x.Name || got[0].Volume != x.Volume {
+			t.Fatalf("snapshot %s@%s: %+v, %v", x.Volume, x.Name, got, err)
+		}
+		name := fmt.Sprint("clone", i)
+		v, err := d.n.Snapshots.CloneSnapshot(ctx, CloneSpec{Volume: "db", Snapshot: "monday", Name: name, RequestID: "r"})
+		if err != nil || v.Name != name {
+			t.Errorf("%s: %+v, %v", name, v, err)
+		}
+		name = fmt.Sprint("new", i)
+		if v, err = d.n.Volumes.CreateVolume(ctx, VolumeSpec{Name: name, Size: 1 << 20, RequestID: "r"}); err != nil ||
+			v.Name != name {
+			t.Errorf("%s: %+v, %v", name, v, err)
+		}
 	}
 }
 
