@@ -21,6 +21,13 @@ func (sn *Snapshots) Changes(ctx context.Context, spec ChangesSpec,
 	if err != nil {
 		return err
 	}
+	return sn.changesIn(ctx, state, v, to, spec, send)
+}
+
+// changesIn is Changes for a caller that has found snapshot to in a state. In a later one the names may mean other
+// snapshots.
+func (sn *Snapshots) changesIn(ctx context.Context, state *cluster.State, v *cluster.Volume, to *cluster.Snapshot,
+	spec ChangesSpec, send func([]ChangedRange, uint64) error) error {
 	var from *cluster.Snapshot
 	if spec.From != "" {
 		if from = state.SnapshotNamed(v.ID, spec.From); from == nil {

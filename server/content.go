@@ -62,7 +62,7 @@ func (t *Transfers) ReadSnapshot(ctx context.Context, spec ChangesSpec, head fun
 	}
 	renew := t.renewal(to)
 	var source *transfer.Source
-	return t.snapshots.Changes(ctx, spec, func(ranges []ChangedRange, _ uint64) error {
+	return t.snapshots.changesIn(ctx, state, v, to, spec, func(ranges []ChangedRange, _ uint64) error {
 		if source == nil { // this node has the snapshots
 			parts := t.route.serving()
 			if parts == nil || parts.replication.Volume(v.ID) == nil {

@@ -66,17 +66,23 @@ type cli struct {
 
 func newCLI(t *testing.T) *cli {
 	t.Helper()
+	b := apitest.New()
+	return &cli{backend: b, address: serveBackend(t, b)}
+}
+
+// serveBackend returns the address at which a backend answers until the test ends.
+func serveBackend(t *testing.T, b api.Backend) string {
+	t.Helper()
 	dir, err := os.MkdirTemp("", "tw")
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := &cli{backend: apitest.New(), address: "unix://" + filepath.Join(dir, "s")}
-	s, err := api.Serve(api.Config{Backend: c.backend, Socket: filepath.Join(dir, "s")})
+	s, err := api.Serve(api.Config{Backend: b, Socket: filepath.Join(dir, "s")})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { s.Close(); os.RemoveAll(dir) })
-	return c
+	return "unix://" + filepath.Join(dir, "s")
 }
 
 func (c *cli) run(ctx context.Context, args ...string) (stdout, stderr string, code int) {

@@ -34,6 +34,8 @@ type export struct {
 	force                   bool
 	bucket                  bucketFlags
 	own                     bool // the snapshot exists for this export only, so no later export can continue it
+	// first is the head of the first answer; nil: none has come.
+	first *v1.SnapshotHead
 }
 
 func (a volumeCommands) exportFile() *cobra.Command {
@@ -190,7 +192,7 @@ func (x *export) receive(ctx context.Context, client *api.Client, out exported, 
 		case err != nil:
 			return err
 		case m.Head != nil:
-			err = out.begin(x, m.Head)
+			err = x.begin(out, m.Head)
 			p.total = m.Head.SizeBytes
 		case m.Zeros > 0:
 			err = out.zeros(m.Offset, m.Zeros)
@@ -202,6 +204,18 @@ func (x *export) receive(ctx context.Context, client *api.Client, out exported, 
 			return err
 		}
 	}
+}
+
+// begin takes the head of an answer. After a break the name of a snapshot may belong to a newer one.
+func (x *export) begin(out exported, h *v1.SnapshotHead) error {
+	if x.first == nil {
+		x.first = h
+	}
+	if h.Content != x.first.Content || h.SinceContent != x.first.SinceContent {
+		return refuse("a snapshot of volume %s was replaced by another one of its name during the export\n  begin "+
+			"the export anew", x.volume)
+	}
+	return out.begin(x, h)
 }
 
 // progress prints how far a transfer is, once a second.

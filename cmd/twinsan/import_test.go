@@ -2,12 +2,17 @@ package main
 
 import (
 	"bytes"
+	"context"
+	"errors"
+	"io/fs"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 
+	"github.com/twinsan/twinsan/api"
 	"github.com/twinsan/twinsan/image"
 	"github.com/twinsan/twinsan/server"
 	"github.com/twinsan/twinsan/tests/lab"
@@ -254,5 +259,41 @@ func TestImportRefuses(t *testing.T) {
 	}
 	if _, err := image.Open(t.Context(), file("old.tws"), ""); err == nil {
 		t.Error("an export is taken for a raw image")
+	}
+}
+
+// breaking ends the first read of a snapshot after 2 MiB. Later reads get snapshot then.
+type breaking struct {
+	api.Backend
+	then  string
+	calls atomic.Int32
+}
+
+func (b *breaking) ReadSnapshot(ctx context.Context, spec server.ChangesSpec, head func(*server.ContentHead) error,
+	send func(server.ContentPart) error) error {
+	first := b.calls.Add(1) == 1
+	if !first {
+		spec.To = b.then
+	}
+	return b.Backend.ReadSnapshot(ctx, spec, head, func(p server.ContentPart) error {
+		if first && p.Offset >= 2<<20 {
+			return server.ErrNotReady
+		}
+		return send(p)
+	})
+}
+
+// An image goes on after a break, but not with a snapshot that has got the name of the first one meanwhile.
+func TestExportOfReplacedSnapshot(t *testing.T) {
+	c, old, _, file := exports(t)
+	c.address = serveBackend(t, &breaking{Backend: c.backend, then: "old"})
+	c.must(t, exitDone, "volume", "export", "csv1@old", file("same.raw"), "--format", "raw")
+	if got, err := os.ReadFile(file("same.raw")); err != nil || !bytes.Equal(got, old) {
+		t.Errorf("the image differs after a break: %v", err)
+	}
+	c.address = serveBackend(t, &breaking{Backend: c.backend, then: "now"})
+	said := c.must(t, exitRefused, "volume", "export", "csv1@old", file("mixed.raw"), "--format", "raw")
+	if _, err := os.Stat(file("mixed.raw")); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(said, "was replaced") {
+		t.Errorf("the image of two snapshots: %v; %s", err, said)
 	}
 }
