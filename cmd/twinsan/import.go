@@ -32,6 +32,8 @@ type importer struct {
 	goOn   bool
 	begun  bool // the volume is made, or the node lets this import go on with it
 	spec   v1.CreateVolumeRequest
+	// volume is its name at first, and then its UUID: somebody may delete it, and begin the same import anew.
+	volume string
 	// recorded: the cluster has recorded that the volume is being filled. Clusters of older feature levels do not.
 	recorded bool
 	// filling names the contents of all files, so that --continue can only go on with the same ones.
@@ -65,7 +67,7 @@ with --continue; several files are written again from the first one on.`,
 			return arguments("NAME")(c, args)
 		},
 		RunE: func(c *cobra.Command, args []string) error {
-			x.name, x.files = args[0], args[1:]
+			x.name, x.volume, x.files = args[0], args[0], args[1:]
 			if len(x.files) == 0 {
 				if a.terminal() {
 					return usage("no file is named, and nothing comes from standard input\n  usage: %s", c.UseLine())
@@ -114,7 +116,7 @@ func (x *importer) run(ctx context.Context, client *api.Client) error {
 			return err
 		}
 	}
-	v, err := client.Volumes.GetVolume(ctx, &v1.GetVolumeRequest{Name: x.name})
+	v, err := client.Volumes.GetVolume(ctx, &v1.GetVolumeRequest{Name: x.volume})
 	if err != nil {
 		return err
 	}
@@ -149,7 +151,7 @@ func (x *importer) incomplete(ctx context.Context, client *api.Client, failure e
 	}
 	after, cancel := context.WithTimeout(context.WithoutCancel(ctx), x.a.timeout)
 	defer cancel()
-	v, err := client.Volumes.GetVolume(after, &v1.GetVolumeRequest{Name: x.name})
+	v, err := client.Volumes.GetVolume(after, &v1.GetVolumeRequest{Name: x.volume})
 	return err == nil && (x.begun || v.Filling != "")
 }
 
@@ -173,7 +175,7 @@ func (x *importer) one(ctx context.Context, client *api.Client, source imported,
 	p := &progress{to: x.a.err, show: x.a.terminal(), what: "read", total: head.Size}
 	// When several files are imported, the interrupted run may have begun a later one. That has replaced content from
 	// which the first file copies, so all files are written again.
-	w := &v1.WriteVolumeRequest{Volume: x.name, Resume: x.goOn && len(x.files) == 1, Filling: x.filling,
+	w := &v1.WriteVolumeRequest{Volume: x.volume, Resume: x.goOn && len(x.files) == 1, Filling: x.filling,
 		Last: i == len(x.files)-1}
 	if err := x.send(ctx, client, source, w, p); err != nil {
 		return err
@@ -192,8 +194,11 @@ func (x *importer) create(ctx context.Context, client *api.Client, head stream.H
 		p.WritePolicy
 	r.NoDedup, r.NoCompress = r.NoDedup || p.NoDedup, r.NoCompress || p.NoCompress
 	v, err := client.Volumes.CreateVolume(ctx, r)
-	x.begun, x.recorded = err == nil, v.GetFilling() != ""
-	return err
+	if err != nil {
+		return err
+	}
+	x.begun, x.volume, x.recorded = true, v.Uuid, v.Filling != ""
+	return nil
 }
 
 // volumeSize is the size of a volume for a content: whole blocks.
@@ -203,7 +208,7 @@ func volumeSize(head stream.Head) uint64 { return (head.Size + 4095) &^ 4095 }
 func (x *importer) fit(ctx context.Context, client *api.Client, head stream.Head) error {
 	ctx, cancel := context.WithTimeout(ctx, x.a.timeout)
 	defer cancel()
-	v, err := client.Volumes.GetVolume(ctx, &v1.GetVolumeRequest{Name: x.name})
+	v, err := client.Volumes.GetVolume(ctx, &v1.GetVolumeRequest{Name: x.volume})
 	if err != nil {
 		return err
 	}
@@ -212,9 +217,9 @@ func (x *importer) fit(ctx context.Context, client *api.Client, head stream.Head
 		return refuse("volume %s has %s and this file %s: it is not an interrupted import of this file\n  leave out "+
 			"--continue, and name a new volume", x.name, vol.Size(v.SizeBytes), vol.Size(size))
 	}
-	x.recorded = v.Filling != ""
+	x.volume, x.recorded = v.Uuid, v.Filling != ""
 	if v.SizeBytes < size {
-		_, err = client.Volumes.ResizeVolume(ctx, &v1.ResizeVolumeRequest{Name: x.name, SizeBytes: size})
+		_, err = client.Volumes.ResizeVolume(ctx, &v1.ResizeVolumeRequest{Name: x.volume, SizeBytes: size})
 	}
 	return err
 }
@@ -248,7 +253,7 @@ func (x *importer) send(ctx context.Context, client *api.Client, source imported
 
 // whole returns true if the cluster has recorded that all of the content is there.
 func (x *importer) whole(ctx context.Context, client *api.Client) bool {
-	v, err := client.Volumes.GetVolume(ctx, &v1.GetVolumeRequest{Name: x.name})
+	v, err := client.Volumes.GetVolume(ctx, &v1.GetVolumeRequest{Name: x.volume})
 	return err == nil && x.recorded && v.Filling == ""
 }
 

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -295,5 +296,39 @@ func TestExportOfReplacedSnapshot(t *testing.T) {
 	said := c.must(t, exitRefused, "volume", "export", "csv1@old", file("mixed.raw"), "--format", "raw")
 	if _, err := os.Stat(file("mixed.raw")); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(said, "was replaced") {
 		t.Errorf("the image of two snapshots: %v; %s", err, said)
+	}
+}
+
+// begunAnew ends the first write after its first part. Meanwhile the volume is deleted, and made again for the same file.
+type begunAnew struct {
+	api.Backend
+	calls atomic.Int32
+}
+
+func (b *begunAnew) WriteVolume(ctx context.Context, spec server.FillSpec, next func() (server.ContentPart, error),
+	done func(uint64) error) error {
+	if b.calls.Add(1) > 1 {
+		return b.Backend.WriteVolume(ctx, spec, next, done)
+	}
+	if err := errors.Join(done(0), done(1<<20)); err != nil {
+		return err
+	}
+	old, _, err := b.DeleteVolume(ctx, server.Deletion{Name: spec.Volume})
+	if err == nil {
+		_, err = b.CreateVolume(ctx, server.VolumeSpec{Name: old.Name, Size: old.Size, Filling: spec.Filling})
+	}
+	return cmp.Or(err, server.ErrNotReady)
+}
+
+// After a break an import does not go on in another volume of the same name, which lacks the first parts.
+func TestImportIntoReplacedVolume(t *testing.T) {
+	c, old, _, file := exports(t)
+	if err := os.WriteFile(file("disk.raw"), old, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	c.address = serveBackend(t, &begunAnew{Backend: c.backend})
+	_, errs, code := c.run(t.Context(), "volume", "import", "web", file("disk.raw"))
+	if code == exitDone || !strings.Contains(errs, "not found") || len(c.backend.Content["web"]) > 0 {
+		t.Errorf("exit %d, %d bytes in the other volume: %s", code, len(c.backend.Content["web"]), errs)
 	}
 }
