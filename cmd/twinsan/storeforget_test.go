@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -8,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/twinsan/twinsan/server/cluster"
 	"github.com/twinsan/twinsan/server/pool"
 )
 
@@ -58,5 +60,24 @@ func TestOnlyDiskDies(t *testing.T) {
 	out, errs, code := c.run(t.Context(), "store", "rebuild", "--devices", "new", "--yes", "--config", "twinsan.toml")
 	if code != exitDone || !strings.Contains(out, "formatted "+filepath.Join(dir, "new")) {
 		t.Errorf("exit %d, %s%s", code, out, errs)
+	}
+}
+
+// If the data directory cannot be locked, the commands are refused with the cause.
+func TestLockFails(t *testing.T) {
+	dir, c := t.TempDir(), newCLI(t)
+	c.must(t, exitDone, newNode(dir, []string{"init", "lab"})...)
+	lock, err := cluster.LockDir(filepath.Join(dir, "data"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(lock.Close(), os.Remove(lock.Name()), os.Mkdir(lock.Name(), 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	for _, command := range [][]string{{"store", "rebuild"}, {"store", "forget", "abcd"}} {
+		said := c.must(t, exitRefused, append(command, "--yes", "--config", filepath.Join(dir, "twinsan.toml"))...)
+		if !strings.Contains(said, "is a directory") {
+			t.Errorf("%v: %s", command, said)
+		}
 	}
 }

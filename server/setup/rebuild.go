@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 
 	"github.com/twinsan/twinsan/lsfs"
 	"github.com/twinsan/twinsan/lsfs/device"
@@ -17,17 +16,6 @@ import (
 	"github.com/twinsan/twinsan/server/config"
 	"github.com/twinsan/twinsan/server/pool"
 )
-
-// ErrRuns refuses work on the files of a node that runs.
-var ErrRuns = fmt.Errorf("%w: the node runs\n  stop it first: systemctl stop twinsan", cluster.ErrRefused)
-
-// orRuns turns the error of a locked data directory into ErrRuns.
-func orRuns(err error) error {
-	if errors.Is(err, syscall.EWOULDBLOCK) {
-		return ErrRuns
-	}
-	return err
-}
 
 // OnlyCopies names the volumes of which this machine's node has the last good copy, by the state of the cluster that
 // the node has stored. The node must not be running (ErrRuns).
@@ -53,10 +41,10 @@ func OnlyCopies(c *config.Config) (names []string, err error) {
 // without it. id is its uuid, or the beginning of it. The node must not be running. A device that a start would use
 // is refused. With dryRun nothing changes.
 func ForgetDevice(c *config.Config, id string, dryRun bool) error {
-	if lock, err := cluster.LockDir(c.DataDir); err == nil {
+	if lock, err := lockDir(c.DataDir); err == nil {
 		defer lock.Close()
 	} else if !errors.Is(err, fs.ErrNotExist) {
-		return orRuns(err)
+		return err
 	}
 	record, err := pool.Read(c.DataDir)
 	if err != nil {
@@ -109,9 +97,9 @@ func RebuildStore(ctx context.Context, c *config.Config, devices []string, wipe 
 	if id.Role == cluster.RoleWitness {
 		return nil, fmt.Errorf("%w: node %s is a witness and stores nothing", cluster.ErrInvalid, c.Name)
 	}
-	lock, err := cluster.LockDir(c.DataDir) // new devices do not show that the node runs
+	lock, err := lockDir(c.DataDir) // new devices do not show that the node runs
 	if err != nil {
-		return nil, orRuns(err)
+		return nil, err
 	}
 	defer lock.Close()
 	capacity := c.Store.CapacityDevices

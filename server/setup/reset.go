@@ -88,9 +88,9 @@ func neverMet(dataDir string) bool {
 
 // Erase does what PlanReset has planned. After an interruption, the same reset again finishes the work.
 func (r *Reset) Erase() error {
-	lock, err := cluster.LockDir(r.DataDir)
+	lock, err := lockDir(r.DataDir)
 	if err != nil {
-		return orRuns(err)
+		return err
 	}
 	defer lock.Close()
 	if record, err := pool.Read(r.DataDir); err == nil {
