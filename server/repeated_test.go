@@ -23,8 +23,8 @@ type database struct {
 }
 
 func newDatabase(t *testing.T) *database {
-	d := &database{lab: newLab(t), spec: cluster.SnapshotSpec{Name: "monday"}}
-	d.n, _ = d.first(d.config("a", false))
+	l, _, n := solo(t)
+	d := &database{l, n, cluster.SnapshotSpec{Name: "monday"}}
 	for _, name := range []string{"db", "log"} {
 		if _, err := d.n.Volumes.CreateVolume(t.Context(), VolumeSpec{Name: name, Size: 16 << 20}); err != nil {
 			t.Fatal(err)
@@ -46,8 +46,8 @@ func (d *database) take(owners stepper) (vol.ID, error) {
 	return (&snapshotTaker{d.n.cluster, owners}).take(d.t.Context(), "r", d.spec)
 }
 
-// abandon leaves what a call leaves whose node fails when the first volumes have taken their snapshots.
-func (d *database) abandon(taken int) vol.ID {
+// abandon records a group and takes only its first snapshots, like a call whose node then fails.
+func (d *database) abandon(taken int) {
 	ctx := d.t.Context()
 	group, _, err := d.n.cluster.TakeSnapshots(ctx, "r", d.spec)
 	if err != nil {
@@ -58,7 +58,6 @@ func (d *database) abandon(taken int) vol.ID {
 			d.t.Fatal(err)
 		}
 	}
-	return group
 }
 
 // written says for each snapshot of a group whether it has the block of write.
@@ -95,7 +94,7 @@ func TestGroupOfRepeatedRequest(t *testing.T) {
 	}
 }
 
-// A client uses a request id again for something else, as a browser does with an old page. It gets what it asks for.
+// A reused request id with a different name or source is a new request. A browser sends one from a cached page.
 func TestRequestIDUsedAgain(t *testing.T) {
 	t.Parallel()
 	d, ctx := newDatabase(t), t.Context()
@@ -150,7 +149,7 @@ func TestGroupAskedTwice(t *testing.T) {
 	}
 }
 
-// awaiting calls waits when a call begins to wait.
+// awaiting tells the test when the second call begins to wait.
 type awaiting struct {
 	*cluster.Cluster
 	waits func()

@@ -636,7 +636,7 @@ type outdated struct {
 
 func (o outdated) Status(context.Context) (*status.Status, error) { return o.status, nil }
 
-// mustKeep checks that the copy of volume vm on a node stays, if those who remove it count on one that is gone by now.
+// mustKeep checks that the copy of volume vm on node is not removed on an old view that still shows a copy on gone.
 func (o outdated) mustKeep(t *testing.T, n *Node, node, gone string) {
 	t.Helper()
 	replicas := &Replicas{find: finder{n.cluster, o}, mover: n.mover}

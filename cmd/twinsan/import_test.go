@@ -263,7 +263,7 @@ func TestImportRefuses(t *testing.T) {
 	}
 }
 
-// breaking ends the first read of a snapshot after 2 MiB. Later reads get snapshot then.
+// breaking ends the first read of a snapshot after 2 MiB. Later reads get the snapshot named in its field then.
 type breaking struct {
 	api.Backend
 	then  string

@@ -1,7 +1,9 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"time"
 
@@ -26,16 +28,13 @@ type quorum interface {
 	Sync(ctx context.Context) (*State, error)
 	// proposeSync commits a command. State shows its effect afterwards; a refusal is an error.
 	proposeSync(ctx context.Context, cmd state.Command) (state.Result, error)
-	// proposeOnce is like proposeSync, but commits only the first command with the same request id, if the id is not
-	// empty. now is the time of the command.
+	// proposeOnce is like proposeSync, but commits only the first command with the same request id. now is the time
+	// of the command.
 	proposeOnce(ctx context.Context, request string, now time.Time, cmd state.Command) (state.Result, error)
 }
 
-// requestFor ties the request id of a client to what it asks for: a name, and what that is made of. A client that uses
-// an id again for something else must not be told that this exists. An empty id stays empty.
-func requestFor(id, name string, of ...vol.ID) string {
-	if id == "" {
-		return ""
-	}
-	return fmt.Sprintf("%q %q %d", id, name, of)
+// requestFor joins a client's request id with the name and the sources of the new object, so that a reused id does not
+// return a different object. Without an id every call is a new request.
+func requestFor(id, name string, sources ...vol.ID) string {
+	return fmt.Sprintf("%q %q %d", cmp.Or(id, rand.Text()), name, sources)
 }

@@ -141,12 +141,8 @@ func (c *Cluster) settle(ctx context.Context, r state.Result, err error) (state.
 }
 
 // proposeOnce is proposeSync with a request id from the caller: repeated calls with one id have the effect of one call.
-// An empty id is a new request.
 func (c *Cluster) proposeOnce(ctx context.Context, request string, now time.Time,
 	cmd state.Command) (state.Result, error) {
-	if request == "" {
-		request = rand.Text()
-	}
 	env := c.envelope(ctx)
 	env.Now = now.UTC()
 	h := sha256.Sum256(append([]byte{byte(cmd.Kind())}, request...))
