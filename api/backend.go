@@ -145,7 +145,7 @@ type SnapshotBackend interface {
 	// LockSnapshots locks snapshots, given as Volume and Name, for a time from now on.
 	LockSnapshots(ctx context.Context, list []server.Snapshot, keep time.Duration) ([]server.Snapshot, error)
 	// DeleteSnapshot deletes a snapshot. With dryRun nothing changes.
-	DeleteSnapshot(ctx context.Context, volume, name string, dryRun bool) (*server.Snapshot, error)
+	DeleteSnapshot(ctx context.Context, ref server.SnapshotRef, dryRun bool) (*server.Snapshot, error)
 	// Changes calls send for the ranges in which two snapshots differ, in order; next is the offset at which to go on.
 	// ranges is valid until send returns.
 	Changes(ctx context.Context, spec server.ChangesSpec,
@@ -153,7 +153,7 @@ type SnapshotBackend interface {
 	// CloneSnapshot makes a volume from a snapshot; it is idempotent by CloneSpec.RequestID.
 	CloneSnapshot(ctx context.Context, spec server.CloneSpec) (*status.Volume, error)
 	// RollBackVolume refuses a volume in use unless inUse. With dryRun nothing changes.
-	RollBackVolume(ctx context.Context, volume, snapshot string, dryRun,
+	RollBackVolume(ctx context.Context, ref server.SnapshotRef, dryRun,
 		inUse bool) (*status.Volume, *server.Snapshot, []status.Session, error)
 	// Schedules lists all schedules.
 	Schedules(ctx context.Context) ([]server.Schedule, error)

@@ -99,7 +99,8 @@ func (s *snapshotService) LockSnapshot(ctx context.Context, r *v1.LockSnapshotRe
 
 func (s *snapshotService) DeleteSnapshot(ctx context.Context,
 	r *v1.DeleteSnapshotRequest) (*v1.DeleteSnapshotResponse, error) {
-	x, err := s.backend.DeleteSnapshot(ctx, r.GetVolume(), r.GetName(), r.GetDryRun())
+	ref := server.SnapshotRef{Volume: r.GetVolume(), Name: r.GetName(), ID: vol.ID(r.GetSnapshotId())}
+	x, err := s.backend.DeleteSnapshot(ctx, ref, r.GetDryRun())
 	if err != nil {
 		return nil, err
 	}
@@ -137,7 +138,8 @@ func (s *snapshotService) CloneSnapshot(ctx context.Context, r *v1.CloneSnapshot
 
 func (s *snapshotService) RollBackVolume(ctx context.Context,
 	r *v1.RollBackVolumeRequest) (*v1.RollBackVolumeResponse, error) {
-	v, x, sessions, err := s.backend.RollBackVolume(ctx, r.GetVolume(), r.GetSnapshot(), r.GetDryRun(), r.GetInUse())
+	ref := server.SnapshotRef{Volume: r.GetVolume(), Name: r.GetSnapshot(), ID: vol.ID(r.GetSnapshotId())}
+	v, x, sessions, err := s.backend.RollBackVolume(ctx, ref, r.GetDryRun(), r.GetInUse())
 	if err != nil {
 		return nil, err
 	}

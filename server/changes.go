@@ -17,7 +17,7 @@ const changesBatch = 1024
 // every node that holds them has the right answer.
 func (sn *Snapshots) Changes(ctx context.Context, spec ChangesSpec,
 	send func(ranges []ChangedRange, next uint64) error) error {
-	state, v, to, err := sn.snapshotNamed(ctx, spec.Volume, spec.To)
+	state, v, to, err := sn.snapshotNamed(ctx, SnapshotRef{Volume: spec.Volume, Name: spec.To})
 	if err != nil {
 		return err
 	}

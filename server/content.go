@@ -47,7 +47,7 @@ type Transfers struct {
 // of offsets. Ranges of the whole content that are left out are zeros. Data is valid until send returns.
 func (t *Transfers) ReadSnapshot(ctx context.Context, spec ChangesSpec, head func(*ContentHead) error,
 	send func(ContentPart) error) error {
-	state, v, to, err := t.snapshots.snapshotNamed(ctx, spec.Volume, spec.To)
+	state, v, to, err := t.snapshots.snapshotNamed(ctx, SnapshotRef{Volume: spec.Volume, Name: spec.To})
 	if err != nil {
 		return err
 	}

@@ -414,7 +414,7 @@ func TestSilentNode(t *testing.T) {
 		return nil
 	})
 	l.await("no way back without knowing who uses it", func() error {
-		_, _, _, err := asked.Snapshots.RollBackVolume(ctx, "vm", "s", true, false)
+		_, _, _, err := asked.Snapshots.RollBackVolume(ctx, refTo("vm", "s"), true, false)
 		if !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), v.Owner) {
 			return fmt.Errorf("%v", err)
 		}

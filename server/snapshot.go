@@ -1,6 +1,7 @@
 package server
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/twinsan/twinsan/server/transfer"
@@ -41,6 +42,21 @@ type Schedule struct {
 	Last      time.Time
 	Next      time.Time
 	Snapshots int // taken by it and not deleted yet
+}
+
+// SnapshotRef names a snapshot. Names are used again, so a caller that has looked at the snapshot also gives its ID.
+type SnapshotRef struct {
+	Volume, Name string
+	ID           vol.ID // 0: any snapshot of that name
+}
+
+// Check refuses the snapshot that has the name now, unless the reference means that snapshot.
+func (r SnapshotRef) Check(now vol.ID) error {
+	if r.ID == 0 || r.ID == now {
+		return nil
+	}
+	return fmt.Errorf("%w: snapshot %s was replaced by another one of that name\n  see: twinsan snapshot list",
+		ErrRefused, r.Name)
 }
 
 // CloneSpec describes a volume to make from a snapshot.

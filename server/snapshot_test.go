@@ -17,6 +17,8 @@ import (
 	"github.com/twinsan/twinsan/vol"
 )
 
+func refTo(volume, name string) SnapshotRef { return SnapshotRef{Volume: volume, Name: name} }
+
 // volumeIO does one request on a volume through a node.
 func volumeIO(t *testing.T, n *Node, id vol.ID, op replication.RequestOp, off uint64, data []byte) {
 	t.Helper()
@@ -169,18 +171,26 @@ func TestSnapshots(t *testing.T) {
 		ErrRefused) {
 		t.Errorf("a clone of a snapshot that the owner lacks: %v", err)
 	}
-	if _, _, _, err := b.Snapshots.RollBackVolume(ctx, "db", "lost", false, false); !errors.Is(err, ErrNotFound) ||
-		strings.Contains(err.Error(), "may have been carried out") {
+	_, _, _, err = b.Snapshots.RollBackVolume(ctx, refTo("db", "lost"), false, false)
+	if !errors.Is(err, ErrNotFound) || strings.Contains(err.Error(), "may have been carried out") {
 		t.Errorf("rolled back to a snapshot that the owner lacks: %v", err)
 	}
-	if _, err := b.Snapshots.DeleteSnapshot(ctx, "db", "lost", false); err != nil {
+	if _, err := b.Snapshots.DeleteSnapshot(ctx, refTo("db", "lost"), false); err != nil {
 		t.Error(err)
 	}
 
-	if _, _, _, err := a.Snapshots.RollBackVolume(ctx, "db", "s1", true, false); err != nil {
-		t.Errorf("dry run: %v", err)
+	replaced := SnapshotRef{"db", "s1", lost} // as if s1 had been the name of the deleted snapshot
+	if _, err := b.Snapshots.DeleteSnapshot(ctx, replaced, false); !errors.Is(err, ErrRefused) {
+		t.Errorf("deleted another snapshot than the one that was meant: %v", err)
 	}
-	if _, _, _, err := b.Snapshots.RollBackVolume(ctx, "db", "s1", false, false); err != nil {
+	if _, _, _, err := b.Snapshots.RollBackVolume(ctx, replaced, false, false); !errors.Is(err, ErrRefused) {
+		t.Errorf("rolled back to another snapshot than the one that was meant: %v", err)
+	}
+	_, shown, _, err := a.Snapshots.RollBackVolume(ctx, refTo("db", "s1"), true, false)
+	if err != nil {
+		t.Fatalf("dry run: %v", err)
+	}
+	if _, _, _, err := b.Snapshots.RollBackVolume(ctx, SnapshotRef{"db", "s1", shown.ID}, false, false); err != nil {
 		t.Fatal(err)
 	}
 	got := make([]byte, 16384)
@@ -210,7 +220,7 @@ func TestSnapshots(t *testing.T) {
 	if err := a.cluster.BeginRollback(ctx, volumes["log"].ID, group[1].ID); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := a.Snapshots.DeleteSnapshot(ctx, "log", "s2", false); !errors.Is(err, ErrRefused) {
+	if _, err := a.Snapshots.DeleteSnapshot(ctx, refTo("log", "s2"), false); !errors.Is(err, ErrRefused) {
 		t.Errorf("a snapshot that is needed is deleted: %v", err)
 	}
 	leader := l.node(a.cluster.Leader())
@@ -267,7 +277,7 @@ func TestSnapshots(t *testing.T) {
 	if _, _, err := a.Volumes.DeleteVolume(ctx, Deletion{Name: "db", DryRun: true}); !errors.Is(err, ErrRefused) {
 		t.Errorf("a volume with snapshots is deleted: %v", err)
 	}
-	if _, err := b.Snapshots.DeleteSnapshot(ctx, "db", "s2", false); err != nil {
+	if _, err := b.Snapshots.DeleteSnapshot(ctx, refTo("db", "s2"), false); err != nil {
 		t.Error(err)
 	}
 	if _, _, err := a.Volumes.DeleteVolume(ctx, Deletion{Name: "db", WithSnapshots: true, Now: true}); err != nil {

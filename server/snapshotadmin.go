@@ -106,15 +106,18 @@ func (sn *Snapshots) completeSnapshots(ctx context.Context, state *cluster.State
 }
 
 // snapshotNamed finds a snapshot in the newest state of the cluster.
-func (sn *Snapshots) snapshotNamed(ctx context.Context, volume,
-	name string) (*cluster.State, *cluster.Volume, *cluster.Snapshot, error) {
-	state, v, err := sn.find.volumeNamed(ctx, volume)
+func (sn *Snapshots) snapshotNamed(ctx context.Context,
+	ref SnapshotRef) (*cluster.State, *cluster.Volume, *cluster.Snapshot, error) {
+	state, v, err := sn.find.volumeNamed(ctx, ref.Volume)
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	s := state.SnapshotNamed(v.ID, name)
+	s := state.SnapshotNamed(v.ID, ref.Name)
 	if s == nil {
-		return nil, nil, nil, fmt.Errorf("snapshot %s@%s: %w", v.Name, name, ErrNotFound)
+		return nil, nil, nil, fmt.Errorf("snapshot %s@%s: %w", v.Name, ref.Name, ErrNotFound)
+	}
+	if err := ref.Check(s.ID); err != nil {
+		return nil, nil, nil, err
 	}
 	return state, v, s, nil
 }
@@ -173,7 +176,7 @@ func (sn *Snapshots) groupOf(group vol.ID) []Snapshot {
 func (sn *Snapshots) LockSnapshots(ctx context.Context, list []Snapshot, keep time.Duration) ([]Snapshot, error) {
 	var ids []vol.ID
 	for _, x := range list {
-		_, _, s, err := sn.snapshotNamed(ctx, x.Volume, x.Name)
+		_, _, s, err := sn.snapshotNamed(ctx, SnapshotRef{Volume: x.Volume, Name: x.Name})
 		if err != nil {
 			return nil, err
 		}
@@ -197,8 +200,8 @@ func (sn *Snapshots) LockSnapshots(ctx context.Context, list []Snapshot, keep ti
 }
 
 // DeleteSnapshot deletes a snapshot. With dryRun nothing changes.
-func (sn *Snapshots) DeleteSnapshot(ctx context.Context, volume, name string, dryRun bool) (*Snapshot, error) {
-	state, v, s, err := sn.snapshotNamed(ctx, volume, name)
+func (sn *Snapshots) DeleteSnapshot(ctx context.Context, ref SnapshotRef, dryRun bool) (*Snapshot, error) {
+	state, v, s, err := sn.snapshotNamed(ctx, ref)
 	if err != nil {
 		return nil, err
 	}
@@ -214,7 +217,7 @@ func (sn *Snapshots) DeleteSnapshot(ctx context.Context, volume, name string, dr
 
 // CloneSnapshot makes a volume with the content of a snapshot, on the same nodes.
 func (sn *Snapshots) CloneSnapshot(ctx context.Context, spec CloneSpec) (*status.Volume, error) {
-	state, v, s, err := sn.snapshotNamed(ctx, spec.Volume, spec.Snapshot)
+	state, v, s, err := sn.snapshotNamed(ctx, SnapshotRef{Volume: spec.Volume, Name: spec.Snapshot})
 	if err != nil {
 		return nil, err
 	}
@@ -248,9 +251,9 @@ func (sn *Snapshots) CloneSnapshot(ctx context.Context, spec CloneSpec) (*status
 // RollBackVolume gives a volume the content of one of its snapshots. It is refused while hosts that see the volume are
 // logged in, unless inUse: these hosts do not notice the change, and would write old data from their memory over it.
 // With dryRun nothing changes.
-func (sn *Snapshots) RollBackVolume(ctx context.Context, volume, snapshot string, dryRun,
+func (sn *Snapshots) RollBackVolume(ctx context.Context, ref SnapshotRef, dryRun,
 	inUse bool) (*status.Volume, *Snapshot, []status.Session, error) {
-	state, v, s, err := sn.snapshotNamed(ctx, volume, snapshot)
+	state, v, s, err := sn.snapshotNamed(ctx, ref)
 	if err != nil {
 		return nil, nil, nil, err
 	}

@@ -103,7 +103,7 @@ func TestUnansweredRollback(t *testing.T) {
 	}
 	volumeIO(t, owner, v.ID, replication.OpWrite, 0, make([]byte, 4096))
 	asked.SetPeers(lostAnswers{labPeers{l}})
-	_, _, _, err := asked.Snapshots.RollBackVolume(ctx, "vm", "s", false, false)
+	_, _, _, err := asked.Snapshots.RollBackVolume(ctx, refTo("vm", "s"), false, false)
 	if err == nil || !strings.Contains(err.Error(), "may have been carried out") {
 		t.Errorf("without an answer: %v", err)
 	}
@@ -111,7 +111,7 @@ func TestUnansweredRollback(t *testing.T) {
 		t.Error("the owner has not rolled back")
 	}
 	asked.SetPeers(labPeers{l})
-	if _, _, _, err := asked.Snapshots.RollBackVolume(ctx, "vm", "s", false, false); err != nil {
+	if _, _, _, err := asked.Snapshots.RollBackVolume(ctx, refTo("vm", "s"), false, false); err != nil {
 		t.Errorf("repeated: %v", err)
 	}
 }

@@ -305,14 +305,14 @@ func TestLockedSnapshot(t *testing.T) {
 	if err := lock("later", 0); !errors.Is(err, ErrInvalid) {
 		t.Errorf("locked for no time: %v", err)
 	}
-	if _, err := n.Snapshots.DeleteSnapshot(ctx, "vm", "later", false); !errors.Is(err, ErrRefused) {
+	if _, err := n.Snapshots.DeleteSnapshot(ctx, refTo("vm", "later"), false); !errors.Is(err, ErrRefused) {
 		t.Errorf("a locked snapshot is deleted: %v", err)
 	}
 	if _, _, err := n.Volumes.DeleteVolume(ctx, Deletion{Name: "vm", WithSnapshots: true, Now: true}); !errors.Is(err,
 		ErrRefused) {
 		t.Errorf("its volume is destroyed: %v", err)
 	}
-	if _, _, _, err := n.Snapshots.RollBackVolume(ctx, "vm", "clean", false, false); err != nil {
+	if _, _, _, err := n.Snapshots.RollBackVolume(ctx, refTo("vm", "clean"), false, false); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := n.Snapshots.CloneSnapshot(ctx, CloneSpec{Volume: "vm", Snapshot: "later", Name: "c"}); err != nil {
@@ -438,7 +438,7 @@ func TestLockOutlastsClock(t *testing.T) {
 		if free := k.free(ctx, n.cluster.State(), []*cluster.Snapshot{s}); (len(free) == 1) != c.over {
 			t.Errorf("%+v: the keeper deletes %v", c.slowClock, free)
 		}
-		if _, err := n.Snapshots.DeleteSnapshot(ctx, "vm", "clean", false); (err == nil) != c.over ||
+		if _, err := n.Snapshots.DeleteSnapshot(ctx, refTo("vm", "clean"), false); (err == nil) != c.over ||
 			!c.over && !errors.Is(err, ErrRefused) {
 			t.Errorf("%+v: deleted: %v", c.slowClock, err)
 		}

@@ -26,8 +26,8 @@ type act struct {
 	Next string
 	// Once: the call has a request id, so it makes one change, however often it is sent.
 	Once bool
-	// effect returns what the change would destroy, found by a dry run; nil: it destroys nothing. It may put the UUID
-	// of a volume in the place of its name: until somebody is sure, another volume may have got the name.
+	// effect returns what the change would destroy, found by a dry run; nil: it destroys nothing. It may add the UUID
+	// of a volume or the id of a snapshot to the values: until somebody is sure, another one may have got the name.
 	effect func(context.Context, *calls, values) (string, error)
 	// do makes the change and returns the result in words.
 	do func(context.Context, *calls, values) (string, error)

@@ -136,10 +136,24 @@ func deletion(v values, dry bool) *v1.DeleteVolumeRequest {
 }
 
 func rollBack(v values, dry bool) *v1.RollBackVolumeRequest {
-	return &v1.RollBackVolumeRequest{Volume: v["volume"], Snapshot: v["snapshot"], DryRun: dry, InUse: v.on("in_use")}
+	return &v1.RollBackVolumeRequest{Volume: v["volume"], Snapshot: v["snapshot"], SnapshotId: v.asked(), DryRun: dry,
+		InUse: v.on("in_use")}
 }
 
-var snapshotField = field{Name: "snapshot", Label: "Snapshot", Kind: "choice"}
+var (
+	snapshotField = field{Name: "snapshot", Label: "Snapshot", Kind: "choice"}
+	// askedField carries the id of a snapshot from the question to the answer.
+	askedField = field{Name: "asked", Kind: "hidden", Optional: true}
+)
+
+// askAbout ties the answer to a snapshot.
+func (v values) askAbout(s *v1.Snapshot) { v[askedField.Name] = strconv.FormatUint(s.Id, 10) }
+
+// asked returns the id of the snapshot that the question was about, and 0 before the question.
+func (v values) asked() uint64 {
+	id, _ := strconv.ParseUint(v[askedField.Name], 10, 64)
+	return id
+}
 
 var snapshotActs = []*act{
 	{ID: "snapshot-create", Title: "Take a snapshot", Role: server.RoleOperator, Once: true,
@@ -151,26 +165,32 @@ var snapshotActs = []*act{
 			return fmt.Sprintf("Snapshot %s of %s is taken.", v["name"], v["volume"]), err
 		}},
 	{ID: "snapshot-delete", Title: "Delete a snapshot", Role: server.RoleOperator,
-		Command: "twinsan snapshot delete {volume}@{snapshot}", Fields: []field{volumeField, snapshotField},
+		Command: "twinsan snapshot delete {volume}@{snapshot}", Fields: []field{volumeField, snapshotField, askedField},
 		effect: func(ctx context.Context, c *calls, v values) (string, error) {
-			_, err := c.DeleteSnapshot(ctx, &v1.DeleteSnapshotRequest{Volume: v["volume"], Name: v["snapshot"],
-				DryRun: true})
+			r, err := c.DeleteSnapshot(ctx, &v1.DeleteSnapshotRequest{Volume: v["volume"], Name: v["snapshot"],
+				SnapshotId: v.asked(), DryRun: true})
+			if err != nil {
+				return "", err
+			}
+			v.askAbout(r.Snapshot)
 			return fmt.Sprintf("Snapshot %s of volume %s is destroyed on every node; this cannot be undone.",
-				v["snapshot"], v["volume"]), err
+				v["snapshot"], v["volume"]), nil
 		},
 		do: func(ctx context.Context, c *calls, v values) (string, error) {
-			_, err := c.DeleteSnapshot(ctx, &v1.DeleteSnapshotRequest{Volume: v["volume"], Name: v["snapshot"]})
+			_, err := c.DeleteSnapshot(ctx, &v1.DeleteSnapshotRequest{Volume: v["volume"], Name: v["snapshot"],
+				SnapshotId: v.asked()})
 			return "Snapshot " + v["snapshot"] + " is deleted.", err
 		}},
 	{ID: "volume-rollback", Title: "Roll back to a snapshot", Role: server.RoleOperator,
 		Command: "twinsan volume rollback {volume} --snapshot {snapshot}[ --in-use{?in_use}]",
-		Fields:  []field{volumeField, snapshotField, inUseField},
+		Fields:  []field{volumeField, snapshotField, askedField, inUseField},
 		effect: func(ctx context.Context, c *calls, v values) (string, error) {
 			r, err := c.RollBackVolume(ctx, rollBack(v, true))
 			if err != nil {
 				return "", err
 			}
 			v["volume"] = r.Volume.Uuid
+			v.askAbout(r.Snapshot)
 			return fmt.Sprintf("Volume %s gets back the content of snapshot %s (%s). Later writes are lost; "+
 				"this cannot be undone.", r.Volume.Name, r.Snapshot.Name, moment(r.Snapshot.Created)) +
 				losing(r.Sessions), nil

@@ -63,3 +63,34 @@ func TestSureOfOneVolume(t *testing.T) {
 		t.Error("the new volume is gone")
 	}
 }
+
+// A confirmation applies to the snapshot that was asked about, even if another one has taken its name since.
+func TestSureOfOneSnapshot(t *testing.T) {
+	b, base := open(t)
+	operator := browse(t, base)
+	operator.signIn(server.RoleOperator)
+	take := func() {
+		if _, err := b.CreateSnapshots(t.Context(), "nightly", []string{"csv1"}, ""); err != nil {
+			t.Fatal(err)
+		}
+	}
+	take()
+	for _, path := range []string{"/do/volume-rollback", "/do/snapshot-delete"} {
+		form := []string{"volume", "csv1", "snapshot", "nightly", "in_use", "on", "back", "/volumes"}
+		ask := func() []string {
+			_, text := operator.send(path, form...)
+			_, after, _ := strings.Cut(text, `name="asked" value="`)
+			id, _, _ := strings.Cut(after, `"`)
+			return append([]string{"asked", id, "sure", "yes"}, form...)
+		}
+		answer := ask()
+		if _, err := b.DeleteSnapshot(t.Context(), server.SnapshotRef{Volume: "csv1", Name: "nightly"}, false); err != nil {
+			t.Fatal(err)
+		}
+		take()
+		code, text := operator.send(path, answer...)
+		wants(t, path+", the old question", code, text, 409, "was replaced")
+		code, text = operator.send(path, ask()...)
+		wants(t, path+", a new question", code, text, 200, "nightly")
+	}
+}

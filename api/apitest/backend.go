@@ -75,6 +75,7 @@ type Backend struct {
 	made     int             // volumes
 	deleted  []status.Volume // they can be restored
 	tokens   int
+	gone     int // snapshots that were deleted
 	changed  chan struct{}
 	accounts []account
 }

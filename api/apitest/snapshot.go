@@ -42,6 +42,14 @@ func (b *Backend) snapshot(volume, name string) (*status.Volume, *server.Snapsho
 	return nil, nil, fmt.Errorf("snapshot %s@%s: %w", v.Name, name, server.ErrNotFound)
 }
 
+func (b *Backend) referred(ref server.SnapshotRef) (*status.Volume, *server.Snapshot, error) {
+	v, s, err := b.snapshot(ref.Volume, ref.Name)
+	if err != nil {
+		return nil, nil, err
+	}
+	return v, s, ref.Check(s.ID)
+}
+
 // CreateSnapshots takes a snapshot of each volume.
 func (b *Backend) CreateSnapshots(_ context.Context, name string, volumes []string,
 	_ string) ([]server.Snapshot, error) {
@@ -59,8 +67,8 @@ func (b *Backend) CreateSnapshots(_ context.Context, name string, volumes []stri
 			return nil, fmt.Errorf("%w: there is a snapshot %s@%s already", server.ErrExists, v.Name, name)
 		}
 		v.Snapshots++
-		out = append(out, server.Snapshot{ID: vol.ID(100 + len(b.SnapshotList) + len(out)), Name: name, Volume: v.Name,
-			State:   server.SnapshotReady,
+		id := vol.ID(100 + b.gone + len(b.SnapshotList) + len(out))
+		out = append(out, server.Snapshot{ID: id, Name: name, Volume: v.Name, State: server.SnapshotReady,
 			Created: Epoch, Size: v.Size, Mapped: v.Mapped})
 	}
 	for i := range out {
@@ -97,18 +105,19 @@ func (b *Backend) LockSnapshots(_ context.Context, list []server.Snapshot, keep 
 }
 
 // DeleteSnapshot deletes one.
-func (b *Backend) DeleteSnapshot(_ context.Context, volume, name string, dryRun bool) (*server.Snapshot, error) {
-	if err := b.begin(fmt.Sprintf("DeleteSnapshot %s@%s dry=%v", volume, name, dryRun)); err != nil {
+func (b *Backend) DeleteSnapshot(_ context.Context, ref server.SnapshotRef, dryRun bool) (*server.Snapshot, error) {
+	if err := b.begin(fmt.Sprintf("DeleteSnapshot %s@%s dry=%v", ref.Volume, ref.Name, dryRun)); err != nil {
 		return nil, err
 	}
 	defer b.Mu.Unlock()
-	v, s, err := b.snapshot(volume, name)
+	v, s, err := b.referred(ref)
 	if err != nil {
 		return nil, err
 	}
 	gone := *s
 	if !dryRun {
 		v.Snapshots--
+		b.gone++
 		b.SnapshotList = slices.DeleteFunc(b.SnapshotList, func(x server.Snapshot) bool { return x.ID == gone.ID })
 	}
 	return &gone, nil
@@ -161,13 +170,13 @@ func (b *Backend) CloneSnapshot(_ context.Context, spec server.CloneSpec) (*stat
 }
 
 // RollBackVolume refuses a volume of a host with sessions unless inUse.
-func (b *Backend) RollBackVolume(_ context.Context, volume, name string, dryRun,
+func (b *Backend) RollBackVolume(_ context.Context, ref server.SnapshotRef, dryRun,
 	inUse bool) (*status.Volume, *server.Snapshot, []status.Session, error) {
-	if err := b.begin(fmt.Sprintf("RollBackVolume %s@%s dry=%v", volume, name, dryRun)); err != nil {
+	if err := b.begin(fmt.Sprintf("RollBackVolume %s@%s dry=%v", ref.Volume, ref.Name, dryRun)); err != nil {
 		return nil, nil, nil, err
 	}
 	defer b.Mu.Unlock()
-	v, s, err := b.snapshot(volume, name)
+	v, s, err := b.referred(ref)
 	if err != nil {
 		return nil, nil, nil, err
 	}

@@ -555,7 +555,9 @@ type DeleteSnapshotRequest struct {
 	Volume string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`
 	Name   string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// Only say what would happen.
-	DryRun        bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	DryRun bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// The id from a dry run: refuse if another snapshot has got the name since. 0: any snapshot of that name.
+	SnapshotId    uint64 `protobuf:"varint,100,opt,name=snapshot_id,json=snapshotId,proto3" json:"snapshot_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -609,6 +611,13 @@ func (x *DeleteSnapshotRequest) GetDryRun() bool {
 		return x.DryRun
 	}
 	return false
+}
+
+func (x *DeleteSnapshotRequest) GetSnapshotId() uint64 {
+	if x != nil {
+		return x.SnapshotId
+	}
+	return 0
 }
 
 type DeleteSnapshotResponse struct {
@@ -950,7 +959,9 @@ type RollBackVolumeRequest struct {
 	Snapshot string                 `protobuf:"bytes,2,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
 	DryRun   bool                   `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	// Roll back even if hosts that see the volume are logged in. They must not use it meanwhile.
-	InUse         bool `protobuf:"varint,4,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"`
+	InUse bool `protobuf:"varint,4,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"`
+	// The id from a dry run: refuse if another snapshot has got the name since. 0: any snapshot of that name.
+	SnapshotId    uint64 `protobuf:"varint,100,opt,name=snapshot_id,json=snapshotId,proto3" json:"snapshot_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1011,6 +1022,13 @@ func (x *RollBackVolumeRequest) GetInUse() bool {
 		return x.InUse
 	}
 	return false
+}
+
+func (x *RollBackVolumeRequest) GetSnapshotId() uint64 {
+	if x != nil {
+		return x.SnapshotId
+	}
+	return 0
 }
 
 type RollBackVolumeResponse struct {
@@ -1440,11 +1458,13 @@ const file_snapshots_proto_rawDesc = "" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12-\n" +
 	"\x04lock\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04lock\"M\n" +
 	"\x17CreateSnapshotsResponse\x122\n" +
-	"\tsnapshots\x18\x01 \x03(\v2\x14.twinsan.v1.SnapshotR\tsnapshots\"\\\n" +
+	"\tsnapshots\x18\x01 \x03(\v2\x14.twinsan.v1.SnapshotR\tsnapshots\"}\n" +
 	"\x15DeleteSnapshotRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x17\n" +
-	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"J\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12\x1f\n" +
+	"\vsnapshot_id\x18d \x01(\x04R\n" +
+	"snapshotId\"J\n" +
 	"\x16DeleteSnapshotResponse\x120\n" +
 	"\bsnapshot\x18\x01 \x01(\v2\x14.twinsan.v1.SnapshotR\bsnapshot\"\x87\x01\n" +
 	"\x12ListChangesRequest\x12\x16\n" +
@@ -1471,12 +1491,14 @@ const file_snapshots_proto_rawDesc = "" +
 	"\n" +
 	"size_bytes\x18\x06 \x01(\x04R\tsizeBytes\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\a \x01(\tR\trequestId\"{\n" +
+	"request_id\x18\a \x01(\tR\trequestId\"\x9c\x01\n" +
 	"\x15RollBackVolumeRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x1a\n" +
 	"\bsnapshot\x18\x02 \x01(\tR\bsnapshot\x12\x17\n" +
 	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12\x15\n" +
-	"\x06in_use\x18\x04 \x01(\bR\x05inUse\"\xa7\x01\n" +
+	"\x06in_use\x18\x04 \x01(\bR\x05inUse\x12\x1f\n" +
+	"\vsnapshot_id\x18d \x01(\x04R\n" +
+	"snapshotId\"\xa7\x01\n" +
 	"\x16RollBackVolumeResponse\x12*\n" +
 	"\x06volume\x18\x01 \x01(\v2\x12.twinsan.v1.VolumeR\x06volume\x120\n" +
 	"\bsnapshot\x18\x02 \x01(\v2\x14.twinsan.v1.SnapshotR\bsnapshot\x12/\n" +

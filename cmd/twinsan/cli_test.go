@@ -145,6 +145,30 @@ func TestCtrlCAtQuestion(t *testing.T) {
 	}
 }
 
+// The answer is about the snapshot of the question, even if another one has got its name meanwhile.
+func TestAnswerAboutReplacedSnapshot(t *testing.T) {
+	for _, line := range []string{"snapshot delete csv1@nightly", "volume rollback csv1@nightly --in-use"} {
+		c := newCLI(t)
+		c.must(t, exitDone, "snapshot", "create", "csv1@nightly")
+		said, code := c.answer(t, "yes", strings.Fields(line), func() {
+			c.must(t, exitDone, "snapshot", "delete", "csv1@nightly", "--yes")
+			c.must(t, exitDone, "snapshot", "create", "csv1@nightly")
+		})
+		if code != exitRefused || !strings.Contains(said, "snapshot nightly was replaced") {
+			t.Errorf("%s: exit code %d\n%s", line, code, said)
+		}
+	}
+}
+
+// answer runs a command at a terminal. meanwhile runs between its question and the answer.
+func (c *cli) answer(t *testing.T, word string, args []string, meanwhile func()) (said string, code int) {
+	var out bytes.Buffer
+	a := &app{in: strings.NewReader(word + "\n"), out: &out, err: asked{&out, meanwhile},
+		terminal: func() bool { return true }, getenv: func(string) string { return "" }}
+	code = a.run(t.Context(), append([]string{"--api", c.address}, args...))
+	return out.String(), code
+}
+
 // asked calls a function when a question was written.
 type asked struct {
 	io.Writer
@@ -152,7 +176,7 @@ type asked struct {
 }
 
 func (a asked) Write(b []byte) (int, error) {
-	if bytes.Contains(b, []byte("Type yes")) {
+	if bytes.HasSuffix(b, []byte(" to go on: ")) {
 		defer a.then()
 	}
 	return a.Writer.Write(b)

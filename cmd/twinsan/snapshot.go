@@ -266,7 +266,7 @@ func (a snapshotCommands) delete() *cobra.Command {
 				again, cancel := context.WithTimeout(c.Context(), a.timeout)
 				defer cancel()
 				if _, err = client.Snapshots.DeleteSnapshot(again,
-					&v1.DeleteSnapshotRequest{Volume: volume, Name: name}); err != nil {
+					&v1.DeleteSnapshotRequest{Volume: volume, Name: name, SnapshotId: r.Snapshot.Id}); err != nil {
 					return err
 				}
 				a.next("twinsan snapshot list --volume %s", s.Volume)
@@ -459,8 +459,8 @@ hosts are told that the medium may have changed.`,
 				}
 				again, cancel := context.WithTimeout(c.Context(), a.timeout)
 				defer cancel()
-				if r, err = client.Snapshots.RollBackVolume(again,
-					&v1.RollBackVolumeRequest{Volume: v.UUID, Snapshot: s.Name, InUse: inUse}); err != nil {
+				if r, err = client.Snapshots.RollBackVolume(again, &v1.RollBackVolumeRequest{Volume: v.UUID,
+					Snapshot: s.Name, SnapshotId: r.Snapshot.Id, InUse: inUse}); err != nil {
 					return err
 				}
 				a.next("have the hosts look at the disk again, or twinsan volume show %s", v.Name)
