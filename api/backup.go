@@ -24,7 +24,7 @@ type BackupBackend interface {
 	// SetBackupTarget leaves empty fields as they are.
 	SetBackupTarget(ctx context.Context, t backups.Target, secretKey string) (*backups.Target, error)
 	RemoveBackupTarget(ctx context.Context, name string) error
-	SetBackupSchedule(ctx context.Context, s backups.Schedule) error
+	SetBackupSchedule(ctx context.Context, s backups.Schedule) (backups.Scheduled, error)
 	// SavedVolumes says how volumes are protected. No target is asked.
 	SavedVolumes(ctx context.Context) ([]backups.Line, error)
 	// RunBackup begins to save volumes, and returns an operation for each.
@@ -140,8 +140,9 @@ func (s *backupService) RemoveBackupTarget(ctx context.Context, r *v1.RemoveBack
 
 func (s *backupService) SetBackupSchedule(ctx context.Context, r *v1.SetBackupScheduleRequest) (
 	*v1.SetBackupScheduleResponse, error) {
-	return &v1.SetBackupScheduleResponse{}, s.backend.SetBackupSchedule(ctx, backups.Schedule{Target: r.GetTarget(),
-		Volumes: r.GetVolumes(), Every: r.GetEvery().AsDuration(), Keep: policyOf(r.GetKeep())})
+	x, err := s.backend.SetBackupSchedule(ctx, backups.Schedule{Target: r.GetTarget(), Volumes: r.GetVolumes(),
+		Every: r.GetEvery().AsDuration(), SameInterval: r.GetSameInterval(), Keep: policyOf(r.GetKeep())})
+	return &v1.SetBackupScheduleResponse{Every: lasting(x.Every), Parted: x.Parted}, err
 }
 
 func (s *backupService) ListSavedVolumes(ctx context.Context, _ *v1.ListSavedVolumesRequest) (

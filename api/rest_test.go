@@ -96,7 +96,7 @@ func TestRESTBackups(t *testing.T) {
 	for _, x := range []struct{ method, path, body, want string }{
 		{"POST", "/api/v1/backup-targets", `{"target":{"name":"nas","directory":"/mnt/backup"}}`, "TWB1-TEST"},
 		{"PATCH", "/api/v1/backup-targets/nas", `{"target":{"directory":"/mnt/other"}}`, "/mnt/other"},
-		{"PUT", "/api/v1/backup-schedules", `{"volumes":["csv1"],"every":"3600s","keep":{"daily":7}}`, "map[]"},
+		{"PUT", "/api/v1/backup-schedules", `{"volumes":["csv1"],"every":"3600s","keep":{"daily":7}}`, "every:3600s"},
 		{"GET", "/api/v1/backup-schedules", "", "3600s"},
 		{"POST", "/api/v1/backups", `{"volumes":["csv1"]}`, "OPERATION_KIND_BACKUP"},
 		{"GET", "/api/v1/backups?volume=csv1", "", "00000000000000000000000000000001"},

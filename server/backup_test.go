@@ -75,7 +75,7 @@ func TestBackup(t *testing.T) {
 		}
 	}
 
-	if err := n.Backups.SetBackupSchedule(ctx, backups.Schedule{Volumes: []string{"vm0"}, Every: time.Hour,
+	if _, err := n.Backups.SetBackupSchedule(ctx, backups.Schedule{Volumes: []string{"vm0"}, Every: time.Hour,
 		Keep: backup.Policy{Daily: 1}}); err != nil {
 		t.Fatal(err)
 	}

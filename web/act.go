@@ -26,8 +26,8 @@ type act struct {
 	Next string
 	// Once: the call has a request id, so it makes one change, however often it is sent.
 	Once bool
-	// effect returns what the change would destroy, found by a dry run; nil: it destroys nothing. It may add the UUID
-	// of a volume or the id of a snapshot to the values: until somebody is sure, another one may have got the name.
+	// effect returns what the change would destroy, found by a dry run; nil or "": it destroys nothing. It may add the
+	// UUID of a volume or the id of a snapshot to the values: until the answer, another one may have got the name.
 	effect func(context.Context, *calls, values) (string, error)
 	// do makes the change and returns the result in words.
 	do func(context.Context, *calls, values) (string, error)
@@ -182,28 +182,30 @@ func (c *console) act(w http.ResponseWriter, r *http.Request, who visitor) {
 		delete(v, "sure") // the form of the question sets it
 	}
 	q := question{act: a, Values: v, Line: command(a.Command, v), Back: ownPath(v["back"])}
-	var err error
 	if a.effect != nil && !v.on("sure") {
-		var effect string
-		if effect, err = a.effect(r.Context(), &c.calls, v); err == nil {
+		effect, err := a.effect(r.Context(), &c.calls, v)
+		if err != nil {
+			c.refuse(w, r, who, &q, err)
+			return
+		}
+		if effect != "" {
 			q.Effect = strings.Split(effect, "\n")
 			c.render(w, r, who, http.StatusOK, &screen{Title: a.Title, name: "sure"}, q)
 			return
 		}
-	} else {
-		var said string
-		if said, err = a.do(r.Context(), &c.calls, v); err == nil {
-			c.watch.forget()
-			if _, still := c.of(r); !still { // the change has ended the session
-				render(w, http.StatusOK, "sign-in", signInData{To: q.Back, Name: who.user, Error: said})
-				return
-			}
-			c.sessions.leave(who.session, said)
-			http.Redirect(w, r, cmp.Or(a.Next, q.Back), http.StatusSeeOther)
-			return
-		}
 	}
-	c.refuse(w, r, who, &q, err)
+	said, err := a.do(r.Context(), &c.calls, v)
+	if err != nil {
+		c.refuse(w, r, who, &q, err)
+		return
+	}
+	c.watch.forget()
+	if _, still := c.of(r); !still { // the change has ended the session
+		render(w, http.StatusOK, "sign-in", signInData{To: q.Back, Name: who.user, Error: said})
+		return
+	}
+	c.sessions.leave(who.session, said)
+	http.Redirect(w, r, cmp.Or(a.Next, q.Back), http.StatusSeeOther)
 }
 
 // refuse shows why a change failed, and offers to repeat it if that may work in a moment.

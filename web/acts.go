@@ -214,18 +214,19 @@ var snapshotActs = []*act{
 			{Name: "every", Label: "Every", Kind: "choice", Options: []string{"15m", "1h", "4h", "12h", "24h"}},
 			{Name: "keep", Label: "Keep the newest", Kind: "number", Value: "24"},
 			{Name: "keep_daily", Label: "and one a day, for this many days", Kind: "number", Optional: true}},
-		do: func(ctx context.Context, c *calls, v values) (string, error) {
-			every, err := time.ParseDuration(v["every"])
+		effect: func(ctx context.Context, c *calls, v values) (string, error) {
+			r, err := snapshotSchedule(v)
 			if err != nil {
 				return "", err
 			}
-			keep, _ := strconv.ParseUint(v["keep"], 10, 32) // 0 is refused
-			daily, err := strconv.ParseUint(cmp.Or(v["keep_daily"], "0"), 10, 32)
-			if err != nil {
-				return "", fmt.Errorf("%q is no number of days", v["keep_daily"])
+			present, err := c.ListSchedules(ctx, &v1.ListSchedulesRequest{})
+			return api.FewerSnapshots(present.GetSchedules(), r), err
+		},
+		do: func(ctx context.Context, c *calls, v values) (string, error) {
+			r, err := snapshotSchedule(v)
+			if err == nil {
+				_, err = c.SetSchedule(ctx, r)
 			}
-			_, err = c.SetSchedule(ctx, &v1.SetScheduleRequest{Volume: v["volume"], Every: durationpb.New(every),
-				Keep: uint32(keep), KeepDaily: uint32(daily)})
 			return "Snapshots of " + v["volume"] + " are taken every " + v["every"] + ".", err
 		}},
 	{ID: "schedule-remove", Title: "End a schedule", Role: server.RoleOperator,
@@ -235,6 +236,20 @@ var snapshotActs = []*act{
 			_, err := c.RemoveSchedule(ctx, &v1.RemoveScheduleRequest{Volume: v["volume"]})
 			return "The schedule of " + v["volume"] + " is gone; its snapshots stay.", err
 		}},
+}
+
+func snapshotSchedule(v values) (*v1.SetScheduleRequest, error) {
+	every, err := time.ParseDuration(v["every"])
+	if err != nil {
+		return nil, err
+	}
+	keep, _ := strconv.ParseUint(v["keep"], 10, 32) // 0 is refused
+	daily, err := strconv.ParseUint(cmp.Or(v["keep_daily"], "0"), 10, 32)
+	if err != nil {
+		return nil, fmt.Errorf("%q is no number of days", v["keep_daily"])
+	}
+	return &v1.SetScheduleRequest{Volume: v["volume"], Every: durationpb.New(every), Keep: uint32(keep),
+		KeepDaily: uint32(daily)}, nil
 }
 
 var hostActs = []*act{

@@ -81,8 +81,12 @@ var backupActs = []*act{
 				}
 				r.Every = durationpb.New(every)
 			}
-			_, err := c.SetBackupSchedule(ctx, r)
-			return fmt.Sprintf("Volume %s is saved at %s: %s.", v["volume"], v["target"], v["every"]), err
+			set, err := c.SetBackupSchedule(ctx, r)
+			said := fmt.Sprintf("Volume %s is saved at %s: %s.", v["volume"], v["target"], v["every"])
+			if parted := set.GetParted(); len(parted) > 0 {
+				said += " " + api.Parted(r.Volumes, parted)
+			}
+			return said, err
 		}},
 	{ID: "backup-restore", Title: "Restore", Role: server.RoleOperator,
 		Command: "twinsan backup restore {backup} --as {name}[ --use-now{?now}]",

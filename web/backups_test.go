@@ -22,8 +22,11 @@ func TestBackups(t *testing.T) {
 	if _, text := admin.get("/backups"); strings.Contains(text, "TWB1-TEST") {
 		t.Error("the key is shown twice")
 	}
+	b.Mu.Lock()
+	b.Parted = []string{"log"}
+	b.Mu.Unlock()
 	code, text = operator.send("/do/backup-schedule", "volume", "csv1", "target", "nas", "every", "6h", "back", "/backups")
-	wants(t, "a schedule", code, text, 200, "<td>6h</td>", "no backup yet")
+	wants(t, "a schedule", code, text, 200, "<td>6h</td>", "no backup yet", "not of the same moment as those of log")
 	code, text = operator.send("/do/backup-run", "volume", "csv1", "target", "nas", "back", "/backups")
 	wants(t, "a run", code, text, 200, "Volume csv1 is being saved at nas")
 	code, text = operator.send("/do/backup-restore", "backup", "csv1@friday", "name", "csv2", "back", "/backups")

@@ -94,3 +94,20 @@ func TestSureOfOneSnapshot(t *testing.T) {
 		wants(t, path+", a new question", code, text, 200, "nightly")
 	}
 }
+
+// The form for a schedule does not know the present numbers, so the console asks before it keeps fewer snapshots.
+func TestScheduleAsksBeforeItDeletes(t *testing.T) {
+	b, base := open(t)
+	operator := browse(t, base)
+	operator.signIn(server.RoleOperator)
+	form := []string{"volume", "csv1", "every", "1h", "keep", "24", "back", "/snapshots"}
+	code, text := operator.send("/do/schedule-set", form...)
+	wants(t, "the first schedule", code, text, 200, "Snapshots of csv1 are taken every 1h")
+	b.Mu.Lock()
+	b.ScheduleList[0].Keep, b.ScheduleList[0].Snapshots = 200, 150
+	b.Mu.Unlock()
+	code, text = operator.send("/do/schedule-set", form...)
+	wants(t, "fewer snapshots", code, text, 200, "has 150 snapshots", `name="sure"`)
+	code, text = operator.send("/do/schedule-set", append(form, "sure", "yes")...)
+	wants(t, "fewer for sure", code, text, 200, "Snapshots of csv1 are taken every 1h")
+}

@@ -17,6 +17,7 @@ type backupPlace struct {
 	Targets []backups.Target
 	Lines   []backups.Line
 	Saved   []backups.Saved
+	Parted  []string // every new schedule reports them
 }
 
 // BackupTargets lists what AddBackupTarget has made.
@@ -83,14 +84,14 @@ func (b *Backend) RemoveBackupTarget(_ context.Context, name string) error {
 }
 
 // SetBackupSchedule makes a line for each volume.
-func (b *Backend) SetBackupSchedule(_ context.Context, s backups.Schedule) error {
+func (b *Backend) SetBackupSchedule(_ context.Context, s backups.Schedule) (out backups.Scheduled, err error) {
 	if err := b.begin(fmt.Sprintf("SetBackupSchedule %+v", s)); err != nil {
-		return err
+		return out, err
 	}
 	defer b.Mu.Unlock()
 	i, err := b.backupTarget(s.Target)
 	if err != nil {
-		return err
+		return out, err
 	}
 	for _, n := range []*int{&s.Keep.Hourly, &s.Keep.Daily, &s.Keep.Weekly, &s.Keep.Monthly} {
 		if *n == backups.AsBefore {
@@ -99,15 +100,19 @@ func (b *Backend) SetBackupSchedule(_ context.Context, s backups.Schedule) error
 	}
 	for _, name := range s.Volumes {
 		if _, err := b.volume(name); err != nil {
-			return err
+			return out, err
 		}
-		b.Lines = slices.DeleteFunc(b.Lines, func(l backups.Line) bool { return l.Volume == name })
+		same := func(l backups.Line) bool { return l.Volume == name }
+		if at := slices.IndexFunc(b.Lines, same); at >= 0 && s.SameInterval && s.Every > 0 {
+			s.Every = b.Lines[at].Every
+		}
+		b.Lines = slices.DeleteFunc(b.Lines, same)
 		if s.Every > 0 {
 			b.Lines = append(b.Lines, backups.Line{Volume: name, Target: b.Targets[i].Name, Every: s.Every,
 				Keep: s.Keep, Next: Epoch.Add(s.Every)})
 		}
 	}
-	return nil
+	return backups.Scheduled{Every: s.Every, Parted: b.Parted}, nil
 }
 
 // SavedVolumes lists Lines.

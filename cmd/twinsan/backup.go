@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -197,6 +198,7 @@ type schedulePage struct {
 	Volumes []string `json:"volumes"`
 	Target  string   `json:"target,omitempty"`
 	Every   float64  `json:"every_seconds"`
+	Parted  []string `json:"parted,omitempty"` // are not saved at one moment with Volumes any more
 }
 
 func (x *schedulePage) text(p *printer) {
@@ -206,6 +208,9 @@ func (x *schedulePage) text(p *printer) {
 	}
 	p.line("%s: a backup every %s; the first one begins now", list(x.Volumes),
 		api.Span(time.Duration(x.Every)*time.Second))
+	if len(x.Parted) > 0 {
+		p.line("! %s", api.Parted(x.Volumes, x.Parted))
+	}
 }
 
 func (a backupCommands) schedule() *cobra.Command {
@@ -221,7 +226,8 @@ at one moment.
 
 After each backup, old ones are deleted. The newest backup of each hour, day, week
 and month stays, for as many of them as the --keep flags say; periods without a
-backup do not count. When you change a schedule, numbers that you do not give stay.`,
+backup do not count. When you change a schedule, the interval and the numbers that you
+do not give stay. A new schedule that would delete existing backups needs the numbers.`,
 		Example: "  twinsan backup schedule data --every 6h\n" +
 			"  twinsan backup schedule db-data db-log --every 1h --keep-hourly 48 --target nas",
 		Args: func(c *cobra.Command, args []string) error {
@@ -236,15 +242,17 @@ backup do not count. When you change a schedule, numbers that you do not give st
 				return usage("--every %s: want a time such as 6h", every)
 			}
 			if !off {
-				r.Every = durationpb.New(every)
+				r.Every, r.SameInterval = durationpb.New(every), !c.Flags().Changed("every")
 			}
 			r.Keep = keep.given(c)
 			return a.call(c, func(ctx context.Context, client *api.Client) error {
-				if _, err := client.Backups.SetBackupSchedule(ctx, r); err != nil {
+				set, err := client.Backups.SetBackupSchedule(ctx, r)
+				if err != nil {
 					return err
 				}
 				a.next("twinsan backup list")
-				return a.print(&schedulePage{v1Header, args, r.Target, r.Every.AsDuration().Seconds()})
+				interval := cmp.Or(set.Every, r.Every) // an older node does not name it
+				return a.print(&schedulePage{v1Header, args, r.Target, interval.AsDuration().Seconds(), set.Parted})
 			})
 		},
 	}

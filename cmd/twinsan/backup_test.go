@@ -79,3 +79,18 @@ func TestScheduleKeeps(t *testing.T) {
 		t.Errorf("%s, want %s", call, want)
 	}
 }
+
+// The interval stays unless it is given, and the command names volumes that are not saved at the same moment any more.
+func TestScheduleKeepsInterval(t *testing.T) {
+	c := newCLI(t)
+	c.must(t, exitDone, "backup", "target", "add", "nas", "/mnt/backup")
+	c.must(t, exitDone, "backup", "schedule", "csv1", "--every", "1h")
+	c.backend.Parted = []string{"log"}
+	out, _, _ := c.run(t.Context(), "backup", "schedule", "csv1", "--keep-daily", "30")
+	if !strings.Contains(out, "a backup every 1h") || !strings.Contains(out, "twinsan backup schedule csv1 log") {
+		t.Error(out)
+	}
+	if out, _, _ := c.run(t.Context(), "backup", "schedule", "csv1", "--every", "6h"); !strings.Contains(out, "every 6h") {
+		t.Error(out)
+	}
+}

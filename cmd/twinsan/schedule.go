@@ -79,6 +79,7 @@ func (a snapshotCommands) schedule() *cobra.Command {
 func (a snapshotCommands) setSchedule() *cobra.Command {
 	var every period
 	var keep, keepDaily uint32
+	var k confirmation
 	c := &cobra.Command{
 		Use:   "set VOLUME --every PERIOD --keep N",
 		Short: "Take snapshots of a volume on a schedule and delete old ones",
@@ -87,17 +88,28 @@ periods of UTC: --every 1h runs at each full hour. A run that was missed, becaus
 the cluster was down, is made up once. Every run is an event.
 
 The newest N stay. --keep-daily D also keeps the newest one of each day, for the last D
-days that have one. Snapshots that an administrator took are never deleted.`,
+days that have one. Snapshots that an administrator took are never deleted.
+
+The new schedule replaces the present one, with all its numbers. At a terminal the
+command asks before it keeps fewer snapshots.`,
 		Example: "  twinsan snapshot schedule set csv1 --every 1h --keep 24 --keep-daily 7", Args: arguments("VOLUME"),
 		RunE: func(c *cobra.Command, args []string) error {
 			if every == 0 || keep == 0 {
 				return usage("--every and --keep are needed\n  usage: %s", c.UseLine())
 			}
+			r := &v1.SetScheduleRequest{Volume: args[0], Every: durationpb.New(time.Duration(every) * time.Second),
+				Keep: keep, KeepDaily: keepDaily}
 			return a.call(c, func(ctx context.Context, client *api.Client) error {
-				s, err := client.Snapshots.SetSchedule(ctx, &v1.SetScheduleRequest{
-					Volume: args[0], Every: durationpb.New(time.Duration(every) * time.Second), Keep: keep,
-					KeepDaily: keepDaily,
-				})
+				present, err := client.Snapshots.ListSchedules(ctx, &v1.ListSchedulesRequest{})
+				if err != nil {
+					return err
+				}
+				if err := a.ask(k, api.FewerSnapshots(present.Schedules, r)); err != nil {
+					return err
+				}
+				again, cancel := context.WithTimeout(c.Context(), a.timeout)
+				defer cancel()
+				s, err := client.Snapshots.SetSchedule(again, r)
 				if err != nil {
 					return err
 				}
@@ -109,6 +121,7 @@ days that have one. Snapshots that an administrator took are never deleted.`,
 	c.Flags().Var(&every, "every", "time between two snapshots: 15m, 1h, 1d, 1w; at least 1m")
 	c.Flags().Uint32Var(&keep, "keep", 0, "how many of the newest snapshots to keep")
 	c.Flags().Uint32Var(&keepDaily, "keep-daily", 0, "for how many days to keep one snapshot a day")
+	c.Flags().BoolVar(&k.yes, "yes", false, "do not ask")
 	return c
 }
 

@@ -366,7 +366,7 @@ func (s *seat) restored(t *testing.T, volume string) []byte {
 func TestSchedule(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, folder := pair(t)
-		if err := a.room.SetBackupSchedule(t.Context(), Schedule{Volumes: []string{"vm1", "vm2"}, Every: time.Hour,
+		if _, err := a.room.SetBackupSchedule(t.Context(), Schedule{Volumes: []string{"vm1", "vm2"}, Every: time.Hour,
 			Keep: backup.Policy{Hourly: 2}}); err != nil {
 			t.Fatal(err)
 		}
@@ -469,7 +469,7 @@ func TestClockAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, _, _ := pair(t)
 		a.ahead = 30 * time.Minute
-		if err := a.room.SetBackupSchedule(t.Context(), Schedule{Volumes: []string{"vm1"}, Every: 24 * time.Hour,
+		if _, err := a.room.SetBackupSchedule(t.Context(), Schedule{Volumes: []string{"vm1"}, Every: 24 * time.Hour,
 			Keep: backup.Policy{Hourly: 1}}); err != nil {
 			t.Fatal(err)
 		}
@@ -486,7 +486,7 @@ func TestClockWasWrong(t *testing.T) {
 		a, _, folder := pair(t)
 		a.ahead = year
 		a.keeper.now = func() time.Time { return time.Now().Add(a.ahead) }
-		if err := a.room.SetBackupSchedule(t.Context(), Schedule{Volumes: []string{"vm1"}, Every: time.Hour,
+		if _, err := a.room.SetBackupSchedule(t.Context(), Schedule{Volumes: []string{"vm1"}, Every: time.Hour,
 			Keep: backup.Policy{Hourly: 2}}); err != nil {
 			t.Fatal(err)
 		}
@@ -664,7 +664,7 @@ func TestLists(t *testing.T) {
 		Bucket: backuptest.BucketName, AccessKey: backuptest.AccessKey}, Secrets{SecretKey: backuptest.SecretKey}); err != nil {
 		t.Fatal(err)
 	}
-	if err := a.room.SetBackupSchedule(t.Context(), Schedule{Target: "cloud", Volumes: []string{"vm1"},
+	if _, err := a.room.SetBackupSchedule(t.Context(), Schedule{Target: "cloud", Volumes: []string{"vm1"},
 		Every: time.Hour, Keep: backup.Policy{Hourly: 1}}); err != nil {
 		t.Fatal(err)
 	}
@@ -754,7 +754,7 @@ func TestRestore(t *testing.T) {
 func TestDamagedBackup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, folder := pair(t)
-		if err := a.room.SetBackupSchedule(t.Context(), Schedule{Volumes: []string{"vm1"}, Every: time.Hour,
+		if _, err := a.room.SetBackupSchedule(t.Context(), Schedule{Volumes: []string{"vm1"}, Every: time.Hour,
 			Keep: backup.Policy{Hourly: 9}}); err != nil {
 			t.Fatal(err)
 		}
@@ -820,7 +820,7 @@ func TestDamagedPushesOutNone(t *testing.T) {
 			t.Errorf("hosts get a damaged backup: %v", err)
 		}
 		time.Sleep(time.Hour)
-		if err := a.room.SetBackupSchedule(t.Context(), Schedule{Volumes: []string{"vm1"}, Every: 24 * time.Hour,
+		if _, err := a.room.SetBackupSchedule(t.Context(), Schedule{Volumes: []string{"vm1"}, Every: 24 * time.Hour,
 			Keep: backup.Policy{Hourly: 2}}); err != nil {
 			t.Fatal(err)
 		}
@@ -925,7 +925,7 @@ func TestSilentOwner(t *testing.T) {
 		}
 		a.silent = ids("vm1", "vm2")
 		for _, group := range [][]string{{"vm1"}, {"vm2", "vm3"}} {
-			if err := a.room.SetBackupSchedule(t.Context(), Schedule{Volumes: group, Every: 24 * time.Hour,
+			if _, err := a.room.SetBackupSchedule(t.Context(), Schedule{Volumes: group, Every: 24 * time.Hour,
 				Keep: backup.Policy{Daily: 7}}); err != nil {
 				t.Fatal(err)
 			}
@@ -964,7 +964,8 @@ func TestScheduleChangesMeanwhile(t *testing.T) {
 			a, _, _ := pair(t)
 			set := func(s Schedule) error {
 				s.Volumes = []string{"vm1"}
-				return a.room.SetBackupSchedule(t.Context(), s)
+				_, err := a.room.SetBackupSchedule(t.Context(), s)
+				return err
 			}
 			if err := set(x.before); err != nil {
 				t.Fatal(err)
@@ -990,7 +991,7 @@ func TestUnreadableSnapshot(t *testing.T) {
 		a, b, _ := pair(t)
 		a.gate = func(uint64) error { return fmt.Errorf("block 7: %w", replication.ErrMedium) }
 		b.gate = a.gate
-		if err := a.room.SetBackupSchedule(t.Context(), Schedule{Volumes: []string{"vm1"}, Every: time.Hour,
+		if _, err := a.room.SetBackupSchedule(t.Context(), Schedule{Volumes: []string{"vm1"}, Every: time.Hour,
 			Keep: backup.Policy{Hourly: 9}}); err != nil {
 			t.Fatal(err)
 		}
@@ -1008,34 +1009,11 @@ func TestUnreadableSnapshot(t *testing.T) {
 	})
 }
 
-// Another interval leaves alone what a schedule keeps.
-func TestKeepStays(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		a, _, _ := pair(t)
-		same := backup.Policy{Hourly: AsBefore, Daily: AsBefore, Weekly: AsBefore, Monthly: AsBefore}
-		set := func(k backup.Policy, want cluster.BackupKeep, names ...string) {
-			t.Helper()
-			err := a.room.SetBackupSchedule(t.Context(), Schedule{Volumes: names, Every: time.Hour, Keep: k})
-			if got := a.State().BackupSchedule("nas", a.State().VolumeNamed(names[0]).ID); err != nil || got.Keep != want {
-				t.Errorf("%v, %+v, want %+v", err, got, want)
-			}
-		}
-		set(same, firstKeep, "vm1")
-		set(backup.Policy{Monthly: 84}, cluster.BackupKeep{Monthly: 84}, "vm1")
-		set(same, cluster.BackupKeep{Monthly: 84}, "vm1")
-		few := same
-		few.Hourly = 3
-		set(few, cluster.BackupKeep{Hourly: 3, Monthly: 84}, "vm1")
-		set(same, firstKeep, "vm2")
-		set(same, cluster.BackupKeep{Hourly: 24, Daily: 14, Weekly: 8, Monthly: 84}, "vm1", "vm2")
-	})
-}
-
 // The backup that is being restored stays, and backups that wait do not hold up its restore.
 func TestRestoreIsSpared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, _, _ := pair(t)
-		if err := a.room.SetBackupSchedule(t.Context(), Schedule{Volumes: []string{"vm1"}, Every: time.Hour,
+		if _, err := a.room.SetBackupSchedule(t.Context(), Schedule{Volumes: []string{"vm1"}, Every: time.Hour,
 			Keep: backup.Policy{Hourly: 1}}); err != nil {
 			t.Fatal(err)
 		}

@@ -185,7 +185,3 @@ func (a *saving) expired(ctx context.Context, mine []backup.Backup, made *backup
 	}
 	return nil, nil
 }
-
-func policyOf(k cluster.BackupKeep) backup.Policy {
-	return backup.Policy{Hourly: int(k.Hourly), Daily: int(k.Daily), Weekly: int(k.Weekly), Monthly: int(k.Monthly)}
-}

@@ -17,53 +17,61 @@ type Schedule struct {
 	Target  string
 	Volumes []string
 	Every   time.Duration // 0: end the schedule
-	Keep    backup.Policy // numbers may be AsBefore
+	// SameInterval: Every counts only if none of the volumes has a schedule. Else their shortest interval stays.
+	SameInterval bool
+	Keep         backup.Policy // numbers may be AsBefore
 }
 
-// AsBefore in a Schedule stands for the number that the volumes have already, and at first for that of firstKeep.
-const AsBefore = -1
-
-var firstKeep = cluster.BackupKeep{Hourly: 24, Daily: 14, Weekly: 8, Monthly: 12}
-
-// keepOf returns how many backups volumes keep at a target. Where the volumes differ it takes the highest number, so
-// that no volume loses a backup.
-func keepOf(state *cluster.State, target string, ids []vol.ID) (k cluster.BackupKeep) {
-	for _, id := range ids {
-		if s := state.BackupSchedule(target, id); s != nil {
-			k.Hourly, k.Daily = max(k.Hourly, s.Keep.Hourly), max(k.Daily, s.Keep.Daily)
-			k.Weekly, k.Monthly = max(k.Weekly, s.Keep.Weekly), max(k.Monthly, s.Keep.Monthly)
-		}
-	}
-	if k == (cluster.BackupKeep{}) {
-		return firstKeep
-	}
-	return k
+// Scheduled is the outcome of SetBackupSchedule.
+type Scheduled struct {
+	Every time.Duration
+	// Parted are volumes that were saved at one moment with some of the named volumes, and are not any more.
+	Parted []string
 }
 
 // SetBackupSchedule gives volumes a schedule, which replaces earlier ones for the same target.
-func (r *Room) SetBackupSchedule(ctx context.Context, s Schedule) error {
+func (r *Room) SetBackupSchedule(ctx context.Context, s Schedule) (Scheduled, error) {
 	state, t, err := r.target(ctx, s.Target)
 	if err != nil {
-		return err
+		return Scheduled{}, err
 	}
 	ids, err := volumesNamed(state, s.Volumes)
 	if err != nil {
-		return err
+		return Scheduled{}, err
 	}
-	k := keepOf(state, t.Name, ids)
-	for _, f := range []struct {
-		to    *uint32
-		given int
-	}{{&k.Hourly, s.Keep.Hourly}, {&k.Daily, s.Keep.Daily}, {&k.Weekly, s.Keep.Weekly}, {&k.Monthly, s.Keep.Monthly}} {
-		switch {
-		case f.given >= 0:
-			*f.to = uint32(f.given)
-		case f.given != AsBefore:
-			return invalid("a schedule cannot keep a negative number of backups")
+	keep, err := completed(s.Keep, keepOf(state, t.Name, ids))
+	if err != nil {
+		return Scheduled{}, err
+	}
+	var out Scheduled
+	if s.Every != 0 {
+		if err := r.spareBackups(ctx, state, t, ids, s.Keep, keep); err != nil {
+			return Scheduled{}, err
+		}
+		out = s.outcome(state, t.Name, ids)
+	}
+	return out, r.cluster.SetBackupSchedule(ctx, cluster.BackupSchedule{Target: t.Name, Volumes: ids, Every: out.Every,
+		Keep: keep})
+}
+
+// outcome compares a schedule with those that it replaces.
+func (s *Schedule) outcome(state *cluster.State, target string, ids []vol.ID) Scheduled {
+	out := Scheduled{Every: s.Every}
+	named := func(id vol.ID) bool { return slices.Contains(ids, id) }
+	var intervals []time.Duration
+	for _, old := range state.BackupSchedules {
+		if old.Target != target || !slices.ContainsFunc(old.Volumes, named) {
+			continue
+		}
+		intervals = append(intervals, old.Every)
+		for _, id := range slices.DeleteFunc(slices.Clone(old.Volumes), named) {
+			out.Parted = append(out.Parted, state.VolumeName(id))
 		}
 	}
-	return r.cluster.SetBackupSchedule(ctx, cluster.BackupSchedule{Target: t.Name, Volumes: ids, Every: s.Every,
-		Keep: k})
+	if s.SameInterval && len(intervals) > 0 {
+		out.Every = slices.Min(intervals)
+	}
+	return out
 }
 
 // RunBackup begins to save volumes now, at one moment. It returns the operations, one for each volume.

@@ -1,0 +1,95 @@
+package backups
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/twinsan/twinsan/backup"
+	"github.com/twinsan/twinsan/server/cluster"
+	"github.com/twinsan/twinsan/vol"
+)
+
+// AsBefore in a Schedule stands for the number that the volumes have already, and at first for that of firstKeep.
+const AsBefore = -1
+
+var (
+	firstKeep = cluster.BackupKeep{Hourly: 24, Daily: 14, Weekly: 8, Monthly: 12}
+	keepAll   = cluster.BackupKeep{Hourly: math.MaxInt32, Daily: math.MaxInt32, Weekly: math.MaxInt32,
+		Monthly: math.MaxInt32}
+)
+
+// keepOf returns how many backups volumes keep at a target. Where the volumes differ it takes the highest number, so
+// that no volume loses a backup.
+func keepOf(state *cluster.State, target string, ids []vol.ID) (k cluster.BackupKeep) {
+	for _, id := range ids {
+		if s := state.BackupSchedule(target, id); s != nil {
+			k.Hourly, k.Daily = max(k.Hourly, s.Keep.Hourly), max(k.Daily, s.Keep.Daily)
+			k.Weekly, k.Monthly = max(k.Weekly, s.Keep.Weekly), max(k.Monthly, s.Keep.Monthly)
+		}
+	}
+	if k == (cluster.BackupKeep{}) {
+		return firstKeep
+	}
+	return k
+}
+
+// completed returns the given numbers, with those of k in the place of AsBefore.
+func completed(given backup.Policy, k cluster.BackupKeep) (cluster.BackupKeep, error) {
+	for _, f := range []struct {
+		to    *uint32
+		given int
+	}{{&k.Hourly, given.Hourly}, {&k.Daily, given.Daily}, {&k.Weekly, given.Weekly}, {&k.Monthly, given.Monthly}} {
+		switch {
+		case f.given >= 0:
+			*f.to = uint32(f.given)
+		case f.given != AsBefore:
+			return k, invalid("a schedule cannot keep a negative number of backups")
+		}
+	}
+	return k, nil
+}
+
+// spareBackups refuses to keep fewer backups than a volume has, if nobody has asked for that. The cluster forgets the
+// numbers of a schedule that ends, but its backups stay, and the numbers of a new schedule may be far lower.
+func (r *Room) spareBackups(ctx context.Context, state *cluster.State, t *cluster.BackupTarget, ids []vol.ID,
+	given backup.Policy, keep cluster.BackupKeep) error {
+	ids = slices.DeleteFunc(slices.Clone(ids), func(id vol.ID) bool { return state.BackupSchedule(t.Name, id) != nil })
+	asked, err := completed(given, keepAll)
+	if err != nil || len(ids) == 0 || asked == keep {
+		return err
+	}
+	flags := fmt.Sprintf("--keep-hourly %d --keep-daily %d --keep-weekly %d --keep-monthly %d", keep.Hourly, keep.Daily,
+		keep.Weekly, keep.Monthly)
+	all, silent, err := r.Backups(ctx, Filter{Target: t.Name})
+	if err != nil {
+		return err
+	}
+	if len(silent) > 0 {
+		return fmt.Errorf("%w: target %s does not answer, and may have backups that a new schedule would delete: %s\n"+
+			"  repeat when it answers, or give all numbers, such as %s",
+			cluster.ErrRefused, t.Name, silent[0].Error, flags)
+	}
+	for _, id := range ids {
+		v := state.Volume(id)
+		var mine []backup.Backup
+		for _, b := range all {
+			if b.VolumeID == v.UUID.String() {
+				mine = append(mine, b.Backup)
+			}
+		}
+		now := r.now()
+		deleted := len(backup.Keep(policyOf(keep), mine, now))
+		if deleted > len(backup.Keep(policyOf(asked), mine, now)) {
+			return fmt.Errorf("%w: the new schedule would delete %d of the %d backups of volume %s at %s\n"+
+				"  to delete them, add to twinsan backup schedule: %s\n  to keep them, give larger numbers",
+				cluster.ErrRefused, deleted, len(mine), v.Name, t.Name, flags)
+		}
+	}
+	return nil
+}
+
+func policyOf(k cluster.BackupKeep) backup.Policy {
+	return backup.Policy{Hourly: int(k.Hourly), Daily: int(k.Daily), Weekly: int(k.Weekly), Monthly: int(k.Monthly)}
+}
