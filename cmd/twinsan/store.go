@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/twinsan/twinsan/quote"
 	"github.com/twinsan/twinsan/server/config"
 	"github.com/twinsan/twinsan/server/setup"
 )
@@ -137,22 +138,47 @@ func (k *storeLoss) flags(c *cobra.Command) {
 	c.Flags().BoolVar(&k.force, "force", false, "go on even if this node has the last good copy of a volume")
 }
 
-// guard refuses while this node has the last good copy of a volume, as far as it knows.
-func (k *storeLoss) guard(a *app, file *config.Config) error {
-	names, err := setup.OnlyCopies(file)
-	if errors.Is(err, setup.ErrRuns) && !k.dryRun {
-		return err // else the node could be stopped during the question, with its copies unchecked
+// agree shows the effect and asks for word. It refuses while this node has the last good copy of a volume, as far as it
+// knows. With --dry-run it only shows.
+func (k *storeLoss) agree(a *app, file *config.Config, effect, word string) error {
+	warning, err := k.lastCopies(file)
+	if err != nil {
+		return err
 	}
-	if err != nil || len(names) == 0 || k.force {
-		return nil // without a stored state the node knows of no copy
+	if warning != "" {
+		fmt.Fprintln(a.err, quote.Lines(warning))
+	}
+	if k.dryRun {
+		fmt.Fprintln(a.err, effect)
+		return nil
+	}
+	if err := a.confirmWord(k.confirmation, effect, word); err != nil || k.yes {
+		return err
+	}
+	_, err = k.lastCopies(file) // the node may have run during the question
+	return err
+}
+
+// lastCopies looks for volumes of which this node has the last good copy. It returns a warning if it cannot tell, or if
+// it finds some in a dry run.
+func (k *storeLoss) lastCopies(file *config.Config) (warning string, err error) {
+	names, err := setup.OnlyCopies(file)
+	switch {
+	case errors.Is(err, setup.ErrRuns) && !k.dryRun:
+		return "", err
+	case k.force || err == nil && len(names) == 0:
+		return "", nil
+	case err != nil:
+		// No refusal: these verbs are the way out after damage, which may have hit the data directory too.
+		return fmt.Sprintf("node %s cannot tell whether it has the last good copy of a volume: %v\n  look at twinsan "+
+			"status on another node first", file.Name, err), nil
 	}
 	text := fmt.Sprintf("as far as node %s knows, it has the last good copy of %s", file.Name,
 		strings.Join(names, ", "))
 	if k.dryRun {
-		fmt.Fprintln(a.err, text)
-		return nil
+		return text, nil
 	}
-	return refuse("%s\n  start the other nodes, and look at twinsan status there; put back a disk that is only "+
+	return "", refuse("%s\n  start the other nodes, and look at twinsan status there; put back a disk that is only "+
 		"missing. To give that copy up: --force", text)
 }
 

@@ -46,20 +46,13 @@ twinsan store salvage.`,
 			if err := setup.ForgetDevice(file, args[0], true); err != nil {
 				return err
 			}
-			if err := k.guard(a.app, file); err != nil {
-				return err
-			}
 			effect := fmt.Sprintf("Node %s gives up the data on device %s. If the disk works again later, the node "+
 				"takes it only as a new one.", file.Name, args[0])
 			salvage := setup.NeedsSalvage(c.Context(), file)
 			if salvage {
 				effect += "\n" + needsSalvage
 			}
-			if k.dryRun {
-				fmt.Fprintln(a.err, effect)
-				return nil
-			}
-			if err := a.confirm(k.confirmation, effect); err != nil {
+			if err := k.agree(a.app, file, effect, "yes"); err != nil || k.dryRun {
 				return err
 			}
 			if err := setup.ForgetDevice(file, args[0], false); err != nil {
@@ -110,16 +103,9 @@ served there.`,
 					return err
 				}
 			}
-			if err := k.guard(a.app, file); err != nil {
-				return err
-			}
 			effect := fmt.Sprintf("Everything that node %s stores is lost. If the other node does not have all "+
 				"volumes, they are gone.", file.Name)
-			if k.dryRun {
-				fmt.Fprintln(a.err, effect)
-				return nil
-			}
-			if err := a.confirmWord(k.confirmation, effect, file.Name); err != nil {
+			if err := k.agree(a.app, file, effect, file.Name); err != nil || k.dryRun {
 				return err
 			}
 			list, err := setup.RebuildStore(c.Context(), file, devices, wipe)

@@ -81,3 +81,37 @@ func TestLockFails(t *testing.T) {
 		}
 	}
 }
+
+// A node that cannot read what it knew of the cluster says that it has not looked for last copies, and goes on.
+func TestLastCopiesUnknown(t *testing.T) {
+	dir, c := t.TempDir(), newCLI(t)
+	c.must(t, exitDone, newNode(dir, []string{"init", "lab"})...)
+	rebuild := []string{"store", "rebuild", "--yes", "--config", filepath.Join(dir, "twinsan.toml")}
+	const doubt = "cannot tell whether it has the last good copy"
+	if said := c.must(t, exitDone, rebuild...); strings.Contains(said, doubt) {
+		t.Errorf("with a good log: %s", said)
+	}
+	log := filepath.Join(dir, "data", "raft", "log")
+	if err := errors.Join(os.RemoveAll(log), os.WriteFile(log, nil, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	if said := c.must(t, exitDone, rebuild...); !strings.Contains(said, doubt) {
+		t.Errorf("without a log: %s", said)
+	}
+}
+
+// The node looks for last copies again after the question: it may have been started meanwhile.
+func TestLastCopiesAfterQuestion(t *testing.T) {
+	dir, c := t.TempDir(), newCLI(t)
+	c.must(t, exitDone, newNode(dir, []string{"init", "lab"})...)
+	said, code := c.answer(t, "b", []string{"store", "salvage", "--config", filepath.Join(dir, "twinsan.toml")}, func() {
+		lock, err := cluster.LockDir(filepath.Join(dir, "data"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { lock.Close() })
+	})
+	if code != exitRefused || !strings.Contains(said, "the node runs") {
+		t.Errorf("exit code %d\n%s", code, said)
+	}
+}

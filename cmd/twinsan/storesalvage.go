@@ -85,14 +85,9 @@ the lost one later: twinsan device add.`,
 				a.nextServe()
 				return nil
 			}
-			if err := k.guard(a.app, file); err != nil {
-				return err
-			}
 			effect := fmt.Sprintf("Node %s keeps blocks, but none of its volumes. Volumes that the other node "+
 				"does not have are lost.", file.Name)
-			if k.dryRun {
-				fmt.Fprintln(a.err, effect)
-			} else if err := a.confirmWord(k.confirmation, effect, file.Name); err != nil {
+			if err := k.agree(a.app, file, effect, file.Name); err != nil {
 				return err
 			}
 			told := int64(-1)
