@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -15,17 +16,31 @@ func Parted(volumes, parted []string) string {
 		strings.Join(slices.Concat(volumes, parted), " "))
 }
 
-// FewerSnapshots warns people if a new schedule deletes snapshots that the present one keeps. Else it returns "".
-func FewerSnapshots(present []*v1.Schedule, next *v1.SetScheduleRequest) string {
-	at := slices.IndexFunc(present, func(s *v1.Schedule) bool { return s.Volume == next.Volume })
-	if at < 0 {
-		return ""
+// FewerSnapshots warns people if a new schedule may delete snapshots that the present schedule keeps, or that an
+// earlier one has left. Else it returns "".
+func FewerSnapshots(ctx context.Context, c v1.SnapshotsClient, next *v1.SetScheduleRequest) (string, error) {
+	all, err := c.ListSnapshots(ctx, &v1.ListSnapshotsRequest{Volume: next.Volume, NodeOnly: true})
+	if err != nil {
+		return "", err
 	}
-	old := present[at]
-	if old.Snapshots <= next.Keep || next.Keep >= old.Keep && next.KeepDaily >= old.KeepDaily {
-		return ""
+	scheduled := slices.DeleteFunc(all.Snapshots, func(s *v1.Snapshot) bool { return !s.Scheduled })
+	if len(scheduled) <= int(next.Keep) {
+		return "", nil
 	}
-	return fmt.Sprintf("The schedule of %s has %d snapshots: it keeps the newest %d, and one a day for %d days. The "+
-		"new schedule keeps the newest %d, and one a day for %d days. The others are destroyed; this cannot be undone.",
-		old.Volume, old.Snapshots, old.Keep, old.KeepDaily, next.Keep, next.KeepDaily)
+	present, err := c.ListSchedules(ctx, &v1.ListSchedulesRequest{})
+	if err != nil {
+		return "", err
+	}
+	volume := scheduled[0].Volume
+	text := fmt.Sprintf("Volume %s has %d scheduled snapshots.", volume, len(scheduled))
+	const keeps = "\nThe %s schedule keeps the newest %d, and one a day for %d days."
+	if at := slices.IndexFunc(present.Schedules, func(s *v1.Schedule) bool { return s.Volume == volume }); at >= 0 {
+		old := present.Schedules[at]
+		if next.Keep >= old.Keep && next.KeepDaily >= old.KeepDaily {
+			return "", nil
+		}
+		text += fmt.Sprintf(keeps, "present", old.Keep, old.KeepDaily)
+	}
+	return text + fmt.Sprintf(keeps, "new", next.Keep, next.KeepDaily) +
+		" The others are destroyed; this cannot be undone.", nil
 }

@@ -219,8 +219,7 @@ var snapshotActs = []*act{
 			if err != nil {
 				return "", err
 			}
-			present, err := c.ListSchedules(ctx, &v1.ListSchedulesRequest{})
-			return api.FewerSnapshots(present.GetSchedules(), r), err
+			return api.FewerSnapshots(ctx, c, r)
 		},
 		do: func(ctx context.Context, c *calls, v values) (string, error) {
 			r, err := snapshotSchedule(v)

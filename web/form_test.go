@@ -1,6 +1,7 @@
 package web_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -104,10 +105,11 @@ func TestScheduleAsksBeforeItDeletes(t *testing.T) {
 	code, text := operator.send("/do/schedule-set", form...)
 	wants(t, "the first schedule", code, text, 200, "Snapshots of csv1 are taken every 1h")
 	b.Mu.Lock()
-	b.ScheduleList[0].Keep, b.ScheduleList[0].Snapshots = 200, 150
+	b.ScheduleList[0].Keep = 200
+	b.SnapshotList = slices.Repeat([]server.Snapshot{{Volume: "csv1", Scheduled: true}}, 150)
 	b.Mu.Unlock()
 	code, text = operator.send("/do/schedule-set", form...)
-	wants(t, "fewer snapshots", code, text, 200, "has 150 snapshots", `name="sure"`)
+	wants(t, "fewer snapshots", code, text, 200, "has 150 scheduled snapshots", `name="sure"`)
 	code, text = operator.send("/do/schedule-set", append(form, "sure", "yes")...)
 	wants(t, "fewer for sure", code, text, 200, "Snapshots of csv1 are taken every 1h")
 }

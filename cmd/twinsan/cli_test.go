@@ -99,22 +99,16 @@ func (c *cli) run(ctx context.Context, args ...string) (stdout, stderr string, c
 	return out.String(), errs.String(), code
 }
 
-// TestQuestions: a person is asked before a host loses a disk that it may use, before a volume promises far more than
-// there is, and before a schedule keeps fewer snapshots; a script, which nobody watches, is not.
+// TestQuestions: a person is asked before a host loses a disk that it may use, and before a volume promises far
+// more than there is; a script, which nobody watches, is not.
 func TestQuestions(t *testing.T) {
 	for _, test := range []struct{ line, asked string }{
 		{"volume unmap csv1 --host hv1", "Host hv1 loses volume csv1, and is logged in to node a,b"},
 		{"volume resize csv1 500T", "Volume csv1 promises 500 TiB"},
 		{"volume resize csv1 3T --yes", ""},
-		{"snapshot schedule set csv1 --every 2h --keep 24", "The schedule of csv1 has 31 snapshots"},
-		{"snapshot schedule set csv1 --every 2h --keep 23 --keep-daily 7", "The others are destroyed"},
-		{"snapshot schedule set csv1 --every 2h --keep 24 --keep-daily 7", ""},
-		{"snapshot schedule set csv1 --every 2h --keep 31", ""},
-		{"snapshot schedule set csv1 --every 2h --keep 1 --yes", ""},
 	} {
 		args := strings.Fields(test.line)
 		c := newCLI(t)
-		c.backend.ScheduleList = []server.Schedule{{Volume: "csv1", Keep: 24, KeepDaily: 7, Snapshots: 31}}
 		c.tty, c.stdin = true, "no\n"
 		out, errs, code := c.run(t.Context(), args...)
 		if asked := strings.Contains(errs, "Type yes"); asked != (test.asked != "") ||

@@ -100,11 +100,11 @@ command asks before it keeps fewer snapshots.`,
 			r := &v1.SetScheduleRequest{Volume: args[0], Every: durationpb.New(time.Duration(every) * time.Second),
 				Keep: keep, KeepDaily: keepDaily}
 			return a.call(c, func(ctx context.Context, client *api.Client) error {
-				present, err := client.Snapshots.ListSchedules(ctx, &v1.ListSchedulesRequest{})
+				effect, err := api.FewerSnapshots(ctx, client.Snapshots, r)
 				if err != nil {
 					return err
 				}
-				if err := a.ask(k, api.FewerSnapshots(present.Schedules, r)); err != nil {
+				if err := a.ask(k, effect); err != nil {
 					return err
 				}
 				again, cancel := context.WithTimeout(c.Context(), a.timeout)
