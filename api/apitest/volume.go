@@ -170,7 +170,7 @@ func (b *Backend) ResizeVolume(_ context.Context, name string, size uint64) (*st
 		return nil, err
 	}
 	if size < v.Size {
-		return nil, fmt.Errorf("%w: volume %s cannot shrink", server.ErrRefused, name)
+		return nil, fmt.Errorf("%w: volume %s cannot shrink", server.ErrRefused, v.Name)
 	}
 	v.Size = size
 	out := *v

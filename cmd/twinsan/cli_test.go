@@ -160,6 +160,21 @@ func TestAnswerAboutReplacedSnapshot(t *testing.T) {
 	}
 }
 
+// The answer is about the volume of the question, even if another one has got its name meanwhile.
+func TestAnswerAboutReplacedVolume(t *testing.T) {
+	for _, line := range []string{"volume resize csv1 500T", "volume unmap csv1 --host hv1", "volume hosts csv1 --none",
+		"volume delete csv1 --in-use"} {
+		c := newCLI(t)
+		said, code := c.answer(t, "yes", strings.Fields(line), func() {
+			c.must(t, exitDone, "volume", "delete", "csv1", "--in-use", "--yes")
+			c.must(t, exitDone, "volume", "create", "csv1", "1G", "--host", "hv1")
+		})
+		if code != exitFailed || !strings.Contains(said, "not found") {
+			t.Errorf("%s: exit code %d\n%s", line, code, said)
+		}
+	}
+}
+
 // answer runs a command at a terminal. meanwhile runs between its question and the answer.
 func (c *cli) answer(t *testing.T, word string, args []string, meanwhile func()) (said string, code int) {
 	var out bytes.Buffer

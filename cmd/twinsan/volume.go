@@ -275,7 +275,7 @@ func (a volumeCommands) resize() *cobra.Command {
 				again, cancel := context.WithTimeout(c.Context(), a.timeout)
 				defer cancel()
 				v, err = client.Volumes.ResizeVolume(again,
-					&v1.ResizeVolumeRequest{Name: args[0], SizeBytes: uint64(size)})
+					&v1.ResizeVolumeRequest{Name: v.Uuid, SizeBytes: uint64(size)})
 				if err != nil {
 					return err
 				}

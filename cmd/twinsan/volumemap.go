@@ -51,7 +51,11 @@ func (a volumeCommands) unmap() *cobra.Command {
 				return usage("--host HOST is missing\n  see: twinsan volume show %s", args[0])
 			}
 			return a.call(c, func(ctx context.Context, client *api.Client) error {
-				effect, err := loggedIn(ctx, client, args[0], hosts)
+				v, err := client.Volumes.GetVolume(ctx, &v1.GetVolumeRequest{Name: args[0]})
+				if err != nil {
+					return err
+				}
+				effect, err := loggedIn(ctx, client, v.Name, hosts)
 				if err != nil {
 					return err
 				}
@@ -60,7 +64,7 @@ func (a volumeCommands) unmap() *cobra.Command {
 				}
 				again, cancel := context.WithTimeout(c.Context(), a.timeout)
 				defer cancel()
-				v, err := client.Hosts.UnmapVolume(again, &v1.UnmapVolumeRequest{Volume: args[0], Hosts: hosts})
+				v, err = client.Hosts.UnmapVolume(again, &v1.UnmapVolumeRequest{Volume: v.Uuid, Hosts: hosts})
 				if err != nil {
 					return err
 				}
