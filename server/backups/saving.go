@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/twinsan/twinsan/backup"
 	"github.com/twinsan/twinsan/replication"
@@ -131,57 +130,4 @@ func (a *saving) anew(ctx context.Context, r *backup.Repository, head backup.Hea
 		a.log.Warn(text)
 	}
 	return r.Begin(ctx, head, nil)
-}
-
-// thin deletes the backups of the volume that its schedule does not keep. If that fails, the next backup deletes them.
-func (a *saving) thin(ctx context.Context, r *backup.Repository, made *backup.Backup, others []backup.Backup) {
-	of := func(all []backup.Backup) []backup.Backup {
-		return slices.DeleteFunc(all, func(b backup.Backup) bool { return b.VolumeID != made.VolumeID })
-	}
-	old, err := a.expired(ctx, append(of(others), *made), made, nil)
-	if old == nil && err == nil {
-		return
-	}
-	// Other backups may have been deleted while this one was made, so the list is read again.
-	all, err := r.List(ctx)
-	var damaged map[string]bool
-	if err == nil {
-		damaged, err = r.Damaged(ctx)
-	}
-	mine := of(all)
-	for err == nil {
-		if old, err = a.expired(ctx, mine, made, damaged); old == nil {
-			break
-		}
-		err = r.Delete(ctx, old.ID)
-		mine = slices.DeleteFunc(mine, func(b backup.Backup) bool { return b.ID == old.ID })
-	}
-	if err != nil {
-		a.log.Warn("old backups stay", "target", a.job.Target, "volume", made.Volume, "err", err)
-	}
-}
-
-// expired returns a backup that can be deleted, or nil. It asks the quorum each time: a backup takes hours, and
-// meanwhile an administrator may have corrected the schedule, or have begun to restore an old backup. A damaged backup
-// never replaces an undamaged one.
-func (a *saving) expired(ctx context.Context, mine []backup.Backup, made *backup.Backup, damaged map[string]bool) (
-	*backup.Backup, error) {
-	state, err := a.cluster.Sync(ctx)
-	if err != nil {
-		return nil, err
-	}
-	s := state.BackupSchedule(a.job.Target, a.job.Volume)
-	if s == nil {
-		return nil, nil
-	}
-	policy, now := policyOf(s.Keep), a.now()
-	whole := slices.DeleteFunc(slices.Clone(mine), func(b backup.Backup) bool { return damaged[b.ID] })
-	rest := slices.DeleteFunc(backup.Keep(policy, mine, now), func(b backup.Backup) bool { return !damaged[b.ID] })
-	for _, old := range append(backup.Keep(policy, whole, now), rest...) {
-		// The newest one looks older if another node's clock was ahead when it took the last one.
-		if old.ID != made.ID && state.RestoredWith(a.job.Target, old.ID) == nil {
-			return &old, nil
-		}
-	}
-	return nil, nil
 }
