@@ -142,7 +142,10 @@ func (s *backupService) SetBackupSchedule(ctx context.Context, r *v1.SetBackupSc
 	*v1.SetBackupScheduleResponse, error) {
 	x, err := s.backend.SetBackupSchedule(ctx, backups.Schedule{Target: r.GetTarget(), Volumes: r.GetVolumes(),
 		Every: r.GetEvery().AsDuration(), SameInterval: r.GetSameInterval(), Keep: policyOf(r.GetKeep())})
-	return &v1.SetBackupScheduleResponse{Every: lasting(x.Every), Parted: x.Parted}, err
+	if err != nil || x.Every == 0 {
+		return &v1.SetBackupScheduleResponse{}, err
+	}
+	return &v1.SetBackupScheduleResponse{Every: lasting(x.Every), Keep: backupPolicy(x.Keep), Parted: x.Parted}, nil
 }
 
 func (s *backupService) ListSavedVolumes(ctx context.Context, _ *v1.ListSavedVolumesRequest) (

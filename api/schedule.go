@@ -9,11 +9,18 @@ import (
 	v1 "github.com/twinsan/twinsan/api/v1"
 )
 
-// Parted tells people that a new backup schedule has taken volumes out of a group.
-func Parted(volumes, parted []string) string {
-	return fmt.Sprintf("Backups of %s are not of the same moment as those of %s any more. To save them together: "+
-		"twinsan backup schedule %s", strings.Join(volumes, ", "), strings.Join(parted, ", "),
-		strings.Join(slices.Concat(volumes, parted), " "))
+// Scheduled tells people what a new backup schedule keeps, and whether it has taken its volumes out of a group.
+func Scheduled(volumes []string, set *v1.SetBackupScheduleResponse) (sentences []string) {
+	if k := set.GetKeep(); k != nil {
+		sentences = append(sentences, fmt.Sprintf("It keeps %d hourly, %d daily, %d weekly and %d monthly backups.",
+			k.GetHourly(), k.GetDaily(), k.GetWeekly(), k.GetMonthly()))
+	}
+	if parted := set.GetParted(); len(parted) > 0 {
+		sentences = append(sentences, fmt.Sprintf("Backups of %s are not of the same moment as those of %s any more.",
+			strings.Join(volumes, ", "), strings.Join(parted, ", ")),
+			"To save them together: twinsan backup schedule "+strings.Join(slices.Concat(volumes, parted), " "))
+	}
+	return sentences
 }
 
 // FewerSnapshots warns people if a new schedule may delete snapshots that the present schedule keeps, or that an

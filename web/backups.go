@@ -83,10 +83,7 @@ var backupActs = []*act{
 			}
 			set, err := c.SetBackupSchedule(ctx, r)
 			said := fmt.Sprintf("Volume %s is saved at %s: %s.", v["volume"], v["target"], v["every"])
-			if parted := set.GetParted(); len(parted) > 0 {
-				said += " " + api.Parted(r.Volumes, parted)
-			}
-			return said, err
+			return strings.Join(append([]string{said}, api.Scheduled(r.Volumes, set)...), " "), err
 		}},
 	{ID: "backup-restore", Title: "Restore", Role: server.RoleOperator,
 		Command: "twinsan backup restore {backup} --as {name}[ --use-now{?now}]",

@@ -112,7 +112,7 @@ func (b *Backend) SetBackupSchedule(_ context.Context, s backups.Schedule) (out 
 				Keep: s.Keep, Next: Epoch.Add(s.Every)})
 		}
 	}
-	return backups.Scheduled{Every: s.Every, Parted: b.Parted}, nil
+	return backups.Scheduled{Every: s.Every, Keep: s.Keep, Parted: b.Parted}, nil
 }
 
 // SavedVolumes lists Lines.

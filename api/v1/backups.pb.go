@@ -648,7 +648,9 @@ type SetBackupScheduleResponse struct {
 	// The interval of the schedule.
 	Every *durationpb.Duration `protobuf:"bytes,1,opt,name=every,proto3" json:"every,omitempty"`
 	// Volumes that were saved at one moment with some of the named volumes, and are not any more.
-	Parted        []string `protobuf:"bytes,2,rep,name=parted,proto3" json:"parted,omitempty"`
+	Parted []string `protobuf:"bytes,2,rep,name=parted,proto3" json:"parted,omitempty"`
+	// All numbers of the schedule.
+	Keep          *BackupPolicy `protobuf:"bytes,3,opt,name=keep,proto3" json:"keep,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -693,6 +695,13 @@ func (x *SetBackupScheduleResponse) GetEvery() *durationpb.Duration {
 func (x *SetBackupScheduleResponse) GetParted() []string {
 	if x != nil {
 		return x.Parted
+	}
+	return nil
+}
+
+func (x *SetBackupScheduleResponse) GetKeep() *BackupPolicy {
+	if x != nil {
+		return x.Keep
 	}
 	return nil
 }
@@ -1726,10 +1735,11 @@ const file_backups_proto_rawDesc = "" +
 	"\x06target\x18\x02 \x01(\tR\x06target\x12/\n" +
 	"\x05every\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x05every\x12,\n" +
 	"\x04keep\x18\x04 \x01(\v2\x18.twinsan.v1.BackupPolicyR\x04keep\x12#\n" +
-	"\rsame_interval\x18\x05 \x01(\bR\fsameInterval\"d\n" +
+	"\rsame_interval\x18\x05 \x01(\bR\fsameInterval\"\x92\x01\n" +
 	"\x19SetBackupScheduleResponse\x12/\n" +
 	"\x05every\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x05every\x12\x16\n" +
-	"\x06parted\x18\x02 \x03(\tR\x06parted\"\x19\n" +
+	"\x06parted\x18\x02 \x03(\tR\x06parted\x12,\n" +
+	"\x04keep\x18\x03 \x01(\v2\x18.twinsan.v1.BackupPolicyR\x04keep\"\x19\n" +
 	"\x17ListSavedVolumesRequest\"M\n" +
 	"\x18ListSavedVolumesResponse\x121\n" +
 	"\avolumes\x18\x01 \x03(\v2\x17.twinsan.v1.SavedVolumeR\avolumes\"\xda\x02\n" +
@@ -1872,49 +1882,50 @@ var file_backups_proto_depIdxs = []int32{
 	27, // 5: twinsan.v1.SetBackupScheduleRequest.every:type_name -> google.protobuf.Duration
 	8,  // 6: twinsan.v1.SetBackupScheduleRequest.keep:type_name -> twinsan.v1.BackupPolicy
 	27, // 7: twinsan.v1.SetBackupScheduleResponse.every:type_name -> google.protobuf.Duration
-	13, // 8: twinsan.v1.ListSavedVolumesResponse.volumes:type_name -> twinsan.v1.SavedVolume
-	27, // 9: twinsan.v1.SavedVolume.every:type_name -> google.protobuf.Duration
-	8,  // 10: twinsan.v1.SavedVolume.keep:type_name -> twinsan.v1.BackupPolicy
-	26, // 11: twinsan.v1.SavedVolume.next:type_name -> google.protobuf.Timestamp
-	26, // 12: twinsan.v1.SavedVolume.newest:type_name -> google.protobuf.Timestamp
-	14, // 13: twinsan.v1.SavedVolume.job:type_name -> twinsan.v1.BackupJob
-	26, // 14: twinsan.v1.BackupJob.retry:type_name -> google.protobuf.Timestamp
-	28, // 15: twinsan.v1.RunBackupResponse.operations:type_name -> twinsan.v1.Operation
-	26, // 16: twinsan.v1.Backup.taken:type_name -> google.protobuf.Timestamp
-	17, // 17: twinsan.v1.ListBackupsResponse.backups:type_name -> twinsan.v1.Backup
-	29, // 18: twinsan.v1.ListBackupsResponse.unreachable:type_name -> twinsan.v1.Unreachable
-	26, // 19: twinsan.v1.VerifyBackupRequest.until:type_name -> google.protobuf.Timestamp
-	17, // 20: twinsan.v1.VerifyBackupResponse.backup:type_name -> twinsan.v1.Backup
-	26, // 21: twinsan.v1.RestoreBackupRequest.until:type_name -> google.protobuf.Timestamp
-	17, // 22: twinsan.v1.RestoreBackupResponse.backup:type_name -> twinsan.v1.Backup
-	28, // 23: twinsan.v1.RestoreBackupResponse.operation:type_name -> twinsan.v1.Operation
-	1,  // 24: twinsan.v1.Backups.ListBackupTargets:input_type -> twinsan.v1.ListBackupTargetsRequest
-	3,  // 25: twinsan.v1.Backups.AddBackupTarget:input_type -> twinsan.v1.AddBackupTargetRequest
-	5,  // 26: twinsan.v1.Backups.SetBackupTarget:input_type -> twinsan.v1.SetBackupTargetRequest
-	6,  // 27: twinsan.v1.Backups.RemoveBackupTarget:input_type -> twinsan.v1.RemoveBackupTargetRequest
-	9,  // 28: twinsan.v1.Backups.SetBackupSchedule:input_type -> twinsan.v1.SetBackupScheduleRequest
-	11, // 29: twinsan.v1.Backups.ListSavedVolumes:input_type -> twinsan.v1.ListSavedVolumesRequest
-	15, // 30: twinsan.v1.Backups.RunBackup:input_type -> twinsan.v1.RunBackupRequest
-	18, // 31: twinsan.v1.Backups.ListBackups:input_type -> twinsan.v1.ListBackupsRequest
-	20, // 32: twinsan.v1.Backups.VerifyBackup:input_type -> twinsan.v1.VerifyBackupRequest
-	22, // 33: twinsan.v1.Backups.RestoreBackup:input_type -> twinsan.v1.RestoreBackupRequest
-	24, // 34: twinsan.v1.Backups.PruneBackups:input_type -> twinsan.v1.PruneBackupsRequest
-	2,  // 35: twinsan.v1.Backups.ListBackupTargets:output_type -> twinsan.v1.ListBackupTargetsResponse
-	4,  // 36: twinsan.v1.Backups.AddBackupTarget:output_type -> twinsan.v1.AddBackupTargetResponse
-	0,  // 37: twinsan.v1.Backups.SetBackupTarget:output_type -> twinsan.v1.BackupTarget
-	7,  // 38: twinsan.v1.Backups.RemoveBackupTarget:output_type -> twinsan.v1.RemoveBackupTargetResponse
-	10, // 39: twinsan.v1.Backups.SetBackupSchedule:output_type -> twinsan.v1.SetBackupScheduleResponse
-	12, // 40: twinsan.v1.Backups.ListSavedVolumes:output_type -> twinsan.v1.ListSavedVolumesResponse
-	16, // 41: twinsan.v1.Backups.RunBackup:output_type -> twinsan.v1.RunBackupResponse
-	19, // 42: twinsan.v1.Backups.ListBackups:output_type -> twinsan.v1.ListBackupsResponse
-	21, // 43: twinsan.v1.Backups.VerifyBackup:output_type -> twinsan.v1.VerifyBackupResponse
-	23, // 44: twinsan.v1.Backups.RestoreBackup:output_type -> twinsan.v1.RestoreBackupResponse
-	25, // 45: twinsan.v1.Backups.PruneBackups:output_type -> twinsan.v1.PruneBackupsResponse
-	35, // [35:46] is the sub-list for method output_type
-	24, // [24:35] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	8,  // 8: twinsan.v1.SetBackupScheduleResponse.keep:type_name -> twinsan.v1.BackupPolicy
+	13, // 9: twinsan.v1.ListSavedVolumesResponse.volumes:type_name -> twinsan.v1.SavedVolume
+	27, // 10: twinsan.v1.SavedVolume.every:type_name -> google.protobuf.Duration
+	8,  // 11: twinsan.v1.SavedVolume.keep:type_name -> twinsan.v1.BackupPolicy
+	26, // 12: twinsan.v1.SavedVolume.next:type_name -> google.protobuf.Timestamp
+	26, // 13: twinsan.v1.SavedVolume.newest:type_name -> google.protobuf.Timestamp
+	14, // 14: twinsan.v1.SavedVolume.job:type_name -> twinsan.v1.BackupJob
+	26, // 15: twinsan.v1.BackupJob.retry:type_name -> google.protobuf.Timestamp
+	28, // 16: twinsan.v1.RunBackupResponse.operations:type_name -> twinsan.v1.Operation
+	26, // 17: twinsan.v1.Backup.taken:type_name -> google.protobuf.Timestamp
+	17, // 18: twinsan.v1.ListBackupsResponse.backups:type_name -> twinsan.v1.Backup
+	29, // 19: twinsan.v1.ListBackupsResponse.unreachable:type_name -> twinsan.v1.Unreachable
+	26, // 20: twinsan.v1.VerifyBackupRequest.until:type_name -> google.protobuf.Timestamp
+	17, // 21: twinsan.v1.VerifyBackupResponse.backup:type_name -> twinsan.v1.Backup
+	26, // 22: twinsan.v1.RestoreBackupRequest.until:type_name -> google.protobuf.Timestamp
+	17, // 23: twinsan.v1.RestoreBackupResponse.backup:type_name -> twinsan.v1.Backup
+	28, // 24: twinsan.v1.RestoreBackupResponse.operation:type_name -> twinsan.v1.Operation
+	1,  // 25: twinsan.v1.Backups.ListBackupTargets:input_type -> twinsan.v1.ListBackupTargetsRequest
+	3,  // 26: twinsan.v1.Backups.AddBackupTarget:input_type -> twinsan.v1.AddBackupTargetRequest
+	5,  // 27: twinsan.v1.Backups.SetBackupTarget:input_type -> twinsan.v1.SetBackupTargetRequest
+	6,  // 28: twinsan.v1.Backups.RemoveBackupTarget:input_type -> twinsan.v1.RemoveBackupTargetRequest
+	9,  // 29: twinsan.v1.Backups.SetBackupSchedule:input_type -> twinsan.v1.SetBackupScheduleRequest
+	11, // 30: twinsan.v1.Backups.ListSavedVolumes:input_type -> twinsan.v1.ListSavedVolumesRequest
+	15, // 31: twinsan.v1.Backups.RunBackup:input_type -> twinsan.v1.RunBackupRequest
+	18, // 32: twinsan.v1.Backups.ListBackups:input_type -> twinsan.v1.ListBackupsRequest
+	20, // 33: twinsan.v1.Backups.VerifyBackup:input_type -> twinsan.v1.VerifyBackupRequest
+	22, // 34: twinsan.v1.Backups.RestoreBackup:input_type -> twinsan.v1.RestoreBackupRequest
+	24, // 35: twinsan.v1.Backups.PruneBackups:input_type -> twinsan.v1.PruneBackupsRequest
+	2,  // 36: twinsan.v1.Backups.ListBackupTargets:output_type -> twinsan.v1.ListBackupTargetsResponse
+	4,  // 37: twinsan.v1.Backups.AddBackupTarget:output_type -> twinsan.v1.AddBackupTargetResponse
+	0,  // 38: twinsan.v1.Backups.SetBackupTarget:output_type -> twinsan.v1.BackupTarget
+	7,  // 39: twinsan.v1.Backups.RemoveBackupTarget:output_type -> twinsan.v1.RemoveBackupTargetResponse
+	10, // 40: twinsan.v1.Backups.SetBackupSchedule:output_type -> twinsan.v1.SetBackupScheduleResponse
+	12, // 41: twinsan.v1.Backups.ListSavedVolumes:output_type -> twinsan.v1.ListSavedVolumesResponse
+	16, // 42: twinsan.v1.Backups.RunBackup:output_type -> twinsan.v1.RunBackupResponse
+	19, // 43: twinsan.v1.Backups.ListBackups:output_type -> twinsan.v1.ListBackupsResponse
+	21, // 44: twinsan.v1.Backups.VerifyBackup:output_type -> twinsan.v1.VerifyBackupResponse
+	23, // 45: twinsan.v1.Backups.RestoreBackup:output_type -> twinsan.v1.RestoreBackupResponse
+	25, // 46: twinsan.v1.Backups.PruneBackups:output_type -> twinsan.v1.PruneBackupsResponse
+	36, // [36:47] is the sub-list for method output_type
+	25, // [25:36] is the sub-list for method input_type
+	25, // [25:25] is the sub-list for extension type_name
+	25, // [25:25] is the sub-list for extension extendee
+	0,  // [0:25] is the sub-list for field type_name
 }
 
 func init() { file_backups_proto_init() }

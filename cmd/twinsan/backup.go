@@ -36,6 +36,13 @@ type keepView struct {
 	Monthly uint32 `json:"monthly"`
 }
 
+func viewKeep(k *v1.BackupPolicy) *keepView {
+	if k == nil {
+		return nil
+	}
+	return &keepView{k.GetHourly(), k.GetDaily(), k.GetWeekly(), k.GetMonthly()}
+}
+
 // given returns the numbers whose flags were given.
 func (k *keepView) given(c *cobra.Command) *v1.BackupPolicy {
 	number := func(flag string, n *uint32) *uint32 {
@@ -60,10 +67,8 @@ type backupJobView struct {
 
 func viewSavedVolume(v *v1.SavedVolume) savedVolumeView {
 	out := savedVolumeView{Volume: v.Volume, Target: v.Target, Every: v.Every.AsDuration().Seconds(),
-		Next: moment(api.Time(v.Next)), Newest: moment(api.Time(v.Newest)), Sent: v.SentBytes, Old: v.Old}
-	if k := v.Keep; k != nil {
-		out.Keep = &keepView{k.GetHourly(), k.GetDaily(), k.GetWeekly(), k.GetMonthly()}
-	}
+		Next: moment(api.Time(v.Next)), Newest: moment(api.Time(v.Newest)), Sent: v.SentBytes, Old: v.Old,
+		Keep: viewKeep(v.Keep)}
 	if j := v.Job; j != nil {
 		out.Running = &backupJobView{j.Operation, j.Node, j.DoneBytes, j.TotalBytes, j.BytesPerSecond, j.Trouble,
 			moment(api.Time(j.Retry))}
@@ -195,10 +200,12 @@ func (a backupCommands) list() *cobra.Command {
 
 type schedulePage struct {
 	version1
-	Volumes []string `json:"volumes"`
-	Target  string   `json:"target,omitempty"`
-	Every   float64  `json:"every_seconds"`
-	Parted  []string `json:"parted,omitempty"` // are not saved at one moment with Volumes any more
+	Volumes []string  `json:"volumes"`
+	Target  string    `json:"target,omitempty"`
+	Every   float64   `json:"every_seconds"`
+	Keep    *keepView `json:"keep,omitempty"`
+	Parted  []string  `json:"parted,omitempty"` // are not saved at one moment with Volumes any more
+	notes   []string
 }
 
 func (x *schedulePage) text(p *printer) {
@@ -208,8 +215,8 @@ func (x *schedulePage) text(p *printer) {
 	}
 	p.line("%s: a backup every %s; the first one begins now", list(x.Volumes),
 		api.Span(time.Duration(x.Every)*time.Second))
-	if len(x.Parted) > 0 {
-		p.line("! %s", api.Parted(x.Volumes, x.Parted))
+	for _, note := range x.notes {
+		p.line("%s", note)
 	}
 }
 
@@ -252,7 +259,8 @@ do not give stay. A new schedule that would delete existing backups needs the nu
 				}
 				a.next("twinsan backup list")
 				interval := cmp.Or(set.Every, r.Every) // an older node does not name it
-				return a.print(&schedulePage{v1Header, args, r.Target, interval.AsDuration().Seconds(), set.Parted})
+				return a.print(&schedulePage{v1Header, args, r.Target, interval.AsDuration().Seconds(),
+					viewKeep(set.Keep), set.Parted, api.Scheduled(args, set)})
 			})
 		},
 	}

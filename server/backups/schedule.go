@@ -25,6 +25,7 @@ type Schedule struct {
 // Scheduled is the outcome of SetBackupSchedule.
 type Scheduled struct {
 	Every time.Duration
+	Keep  backup.Policy
 	// Parted are volumes that were saved at one moment with some of the named volumes, and are not any more.
 	Parted []string
 }
@@ -49,6 +50,7 @@ func (r *Room) SetBackupSchedule(ctx context.Context, s Schedule) (Scheduled, er
 			return Scheduled{}, err
 		}
 		out = s.outcome(state, t.Name, ids)
+		out.Keep = policyOf(keep)
 	}
 	return out, r.cluster.SetBackupSchedule(ctx, cluster.BackupSchedule{Target: t.Name, Volumes: ids, Every: out.Every,
 		Keep: keep})

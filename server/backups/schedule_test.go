@@ -48,11 +48,11 @@ func TestIntervalStays(t *testing.T) {
 			want Scheduled
 		}{
 			{Schedule{Volumes: both, Every: 2 * time.Hour, SameInterval: true}, Scheduled{Every: 2 * time.Hour}},
-			{Schedule{Volumes: vm1, Every: 6 * time.Hour, SameInterval: true}, Scheduled{2 * time.Hour, vm2}},
+			{Schedule{Volumes: vm1, Every: 6 * time.Hour, SameInterval: true}, Scheduled{Every: 2 * time.Hour, Parted: vm2}},
 			{Schedule{Volumes: vm2, Every: time.Hour}, Scheduled{Every: time.Hour}},
 			{Schedule{Volumes: both, Every: 6 * time.Hour, SameInterval: true}, Scheduled{Every: time.Hour}},
 		} {
-			step.set.Keep = same
+			step.set.Keep, step.want.Keep = same, policyOf(firstKeep)
 			got, err := a.room.SetBackupSchedule(t.Context(), step.set)
 			recorded := a.State().BackupSchedule("nas", a.State().VolumeNamed(step.set.Volumes[0]).ID)
 			if err != nil || !reflect.DeepEqual(got, step.want) || recorded.Every != step.want.Every {
