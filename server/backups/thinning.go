@@ -6,36 +6,46 @@ import (
 	"time"
 
 	"github.com/twinsan/twinsan/backup"
+	"github.com/twinsan/twinsan/server/cluster"
 )
 
 // thin deletes the backups that the schedule of the volume does not keep. If that fails, the next backup deletes them.
 func (a *saving) thin(ctx context.Context, r *backup.Repository, made *backup.Backup, others []backup.Backup) {
-	// Mostly nothing has expired, and the old list shows that. Its other volumes are left out: they have gone on since.
+	if err := a.deleteSurplus(ctx, r, made, others); err != nil {
+		a.log.Warn("old backups stay", "target", a.job.Target, "volume", made.Volume, "err", err)
+	}
+}
+
+func (a *saving) deleteSurplus(ctx context.Context, r *backup.Repository, made *backup.Backup,
+	others []backup.Backup) error {
+	state, err := a.cluster.Sync(ctx)
+	if err != nil {
+		return err
+	}
+	s := state.BackupSchedule(a.job.Target, a.job.Volume)
 	own := slices.DeleteFunc(others, func(b backup.Backup) bool { return b.VolumeID != made.VolumeID })
-	old, err := a.expired(ctx, append(own, *made), made, nil)
-	if old == nil && err == nil {
-		return
+	if s == nil || len(backup.Keep(policyOf(s.Keep), append(own, *made), a.now())) == 0 {
+		return nil
 	}
-	// Other backups may have been deleted while this one was made, so the list is read again.
+	// Other backups may have come and gone while this one was made, so the list is read again.
 	all, err := r.List(ctx)
-	var damaged map[string]bool
-	if err == nil {
-		damaged, err = r.Damaged(ctx)
+	if err != nil {
+		return err
 	}
+	damaged, err := r.Damaged(ctx)
 	for err == nil {
+		var old *backup.Backup
 		if old, err = a.expired(ctx, all, made, damaged); old == nil {
 			break
 		}
 		err = r.Delete(ctx, old.ID)
 		all = slices.DeleteFunc(all, func(b backup.Backup) bool { return b.ID == old.ID })
 	}
-	if err != nil {
-		a.log.Warn("old backups stay", "target", a.job.Target, "volume", made.Volume, "err", err)
-	}
+	return err
 }
 
-// expired returns a backup that can be deleted, or nil. It asks the quorum each time: a backup takes hours, and
-// meanwhile an administrator may have corrected the schedule, or have begun to restore an old backup.
+// expired returns a backup that can be deleted, or nil. It asks the quorum each time: meanwhile an administrator may
+// have corrected the schedule, or have begun to restore an old backup.
 func (a *saving) expired(ctx context.Context, all []backup.Backup, made *backup.Backup, damaged map[string]bool) (
 	*backup.Backup, error) {
 	state, err := a.cluster.Sync(ctx)
@@ -46,14 +56,8 @@ func (a *saving) expired(ctx context.Context, all []backup.Backup, made *backup.
 	if s == nil {
 		return nil, nil
 	}
-	members := map[string]bool{}
-	for _, id := range s.Volumes {
-		if v := state.Volume(id); v != nil {
-			members[v.UUID.String()] = true
-		}
-	}
-	group := slices.DeleteFunc(slices.Clone(all), func(b backup.Backup) bool { return !members[b.VolumeID] })
-	for _, old := range surplus(policyOf(s.Keep), group, made, damaged, a.now()) {
+	g := groupOf(state, s, all)
+	for _, old := range g.surplus(policyOf(s.Keep), made, damaged, a.now()) {
 		if state.RestoredWith(a.job.Target, old.ID) == nil {
 			return &old, nil
 		}
@@ -61,38 +65,65 @@ func (a *saving) expired(ctx context.Context, all []backup.Backup, made *backup.
 	return nil, nil
 }
 
-// surplus returns the backups that a schedule does not keep, after it has made a new one. group has the backups of all
-// its volumes.
-//
-//   - A damaged backup never replaces an undamaged one.
-//   - A moment stays for all volumes while one of them keeps it. Else a backup that fails, or one by hand, could leave
-//     a database without the log of the same moment.
-//   - A volume loses backups only when it has the new moment. So the last one to finish deletes for all.
-func surplus(p backup.Policy, group []backup.Backup, made *backup.Backup, damaged map[string]bool,
-	now time.Time) []backup.Backup {
-	whole := slices.DeleteFunc(slices.Clone(group), func(b backup.Backup) bool { return damaged[b.ID] })
-	out := backup.Keep(p, whole, now)
-	for _, b := range backup.Keep(p, group, now) {
-		if damaged[b.ID] {
-			out = append(out, b)
+// group has the backups of all volumes of one schedule.
+type group struct {
+	listed []backup.Backup
+	coming []backup.Head // are being made, or were completed after the list was read
+}
+
+func groupOf(state *cluster.State, s *cluster.BackupSchedule, all []backup.Backup) (g group) {
+	members := map[string]bool{}
+	for _, id := range s.Volumes {
+		v := state.Volume(id)
+		if v == nil {
+			continue
+		}
+		volume := v.UUID.String()
+		members[volume] = true
+		if j := state.Saving(s.Target, id); j != nil && state.Snapshot(j.Snapshot) != nil {
+			g.coming = append(g.coming, backup.Head{VolumeID: volume, Taken: state.Snapshot(j.Snapshot).Created})
+		}
+		last := state.SavedVolume(s.Target, id)
+		known := func(b backup.Backup) bool { return b.VolumeID == volume && !b.Taken.Before(last.Taken) }
+		if last != nil && !slices.ContainsFunc(all, known) {
+			g.coming = append(g.coming, backup.Head{VolumeID: volume, Taken: last.Taken})
 		}
 	}
+	g.listed = slices.DeleteFunc(slices.Clone(all), func(b backup.Backup) bool { return !members[b.VolumeID] })
+	return g
+}
+
+// surplus returns the backups that a schedule does not keep, after it has made a new one.
+//
+//   - A damaged backup never replaces an undamaged one.
+//   - A moment stays for all volumes while one of them keeps it. A large database may miss runs in which its log is
+//     saved, and is of no use without the log of the same moment.
+//   - A volume loses backups only when it has the new moment. So the last one to finish deletes for all.
+func (g *group) surplus(p backup.Policy, made *backup.Backup, damaged map[string]bool, now time.Time) []backup.Backup {
+	whole := slices.DeleteFunc(slices.Clone(g.listed), func(b backup.Backup) bool { return damaged[b.ID] })
+	rest := slices.DeleteFunc(backup.Keep(p, g.listed, now), func(b backup.Backup) bool { return !damaged[b.ID] })
+	// The new one looks older if another node's clock was ahead when it took the last one.
+	out := slices.DeleteFunc(append(backup.Keep(p, whole, now), rest...), func(b backup.Backup) bool {
+		return b.ID == made.ID
+	})
 	unwanted := map[string]bool{}
 	for _, b := range out {
 		unwanted[b.ID] = true
 	}
-	// The new one looks older if another node's clock was ahead when it took the last one.
-	delete(unwanted, made.ID)
 	keepers := map[int64][]string{} // the volumes that keep a moment
+	keep := func(h *backup.Head) { keepers[h.Taken.UnixNano()] = append(keepers[h.Taken.UnixNano()], h.VolumeID) }
+	for i := range g.coming {
+		keep(&g.coming[i])
+	}
 	finished := map[string]bool{}
-	for _, b := range group {
-		if at := b.Taken.UnixNano(); !unwanted[b.ID] && !damaged[b.ID] {
-			keepers[at] = append(keepers[at], b.VolumeID)
+	for _, b := range whole {
+		if !unwanted[b.ID] {
+			keep(&b.Head)
 		}
 		finished[b.VolumeID] = finished[b.VolumeID] || b.Taken.Equal(made.Taken)
 	}
 	return slices.DeleteFunc(out, func(b backup.Backup) bool {
 		other := func(volume string) bool { return volume != b.VolumeID }
-		return !unwanted[b.ID] || !finished[b.VolumeID] || slices.ContainsFunc(keepers[b.Taken.UnixNano()], other)
+		return !finished[b.VolumeID] || slices.ContainsFunc(keepers[b.Taken.UnixNano()], other)
 	})
 }
