@@ -87,12 +87,12 @@ var backupActs = []*act{
 		}},
 	{ID: "backup-restore", Title: "Restore", Role: server.RoleOperator,
 		Command: "twinsan backup restore {backup} --as {name}[ --use-now{?now}]",
-		Fields: []field{{Name: "backup", Label: "Volume, and before which time", Kind: "text",
-			Hint: "data@2026-12-20T15:00"},
+		Fields: []field{{Name: "backup", Label: "Volume, and up to which time in UTC", Kind: "text",
+			Hint: "data@2026-12-20 15:00 UTC"},
 			{Name: "name", Label: "New volume", Kind: "text"},
 			{Name: "now", Label: "hosts can use it while its content still arrives", Kind: "check", Optional: true}},
 		do: func(ctx context.Context, c *calls, v values) (string, error) {
-			r, err := api.NamedBackup(v["backup"], time.Now())
+			r, err := api.NamedBackup(v["backup"], time.Now().UTC()) // like every time that the console shows
 			if err != nil {
 				return "", err
 			}

@@ -5,9 +5,13 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/twinsan/twinsan/server"
 )
+
+// The console does not depend on the zone of its node.
+func init() { time.Local = time.FixedZone("far east", 9*3600) }
 
 // Volumes are saved and restored in the console, and a key is shown once.
 func TestBackups(t *testing.T) {
@@ -31,7 +35,7 @@ func TestBackups(t *testing.T) {
 	wants(t, "a run", code, text, 200, "Volume csv1 is being saved at nas")
 	code, text = operator.send("/do/backup-restore", "backup", "csv1@friday", "name", "csv2", "back", "/backups")
 	wants(t, "no time", code, text, 400, "is no time")
-	code, text = operator.send("/do/backup-restore", "backup", "csv1", "name", "csv2", "back", "/backups")
+	code, text = operator.send("/do/backup-restore", "backup", "csv1@2026-11-21 10:00", "name", "csv2", "back", "/backups")
 	wants(t, "a restore", code, text, 200, "Volume csv2 gets the content that csv1 had at 2026-11-21")
 	b.Mu.Lock()
 	b.State.Volume("csv2").Filling = "backup nas/1"

@@ -340,8 +340,10 @@ func (a backupCommands) restore() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "restore VOLUME[@WHEN] --as NEWNAME",
 		Short: "Make a new volume from a backup",
-		Long: `Make a new volume from a backup: the newest one, the newest one before WHEN, or the
-one with an ID. No host can see the volume before all of its content is there.
+		Long: `Make a new volume from a backup: the newest one, the newest one up to WHEN, or the
+one with an ID. WHEN includes the whole second, minute or day that it names, so a time
+from "backup list" names that backup. No host can see the volume before all of its
+content is there.
 
 With --use-now hosts can use the volume within seconds, while its content still
 arrives: blocks that a host reads are fetched first. For that, every data node must

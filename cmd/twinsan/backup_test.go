@@ -15,17 +15,19 @@ func TestNamedBackup(t *testing.T) {
 	now := time.Date(2026, 12, 21, 12, 0, 0, 0, time.FixedZone("CET", 3600))
 	id := strings.Repeat("0a", 16)
 	for text, want := range map[string]string{
-		"data":                      "data  ",
-		id:                          " " + id + " ",
-		"data@" + id:                "data " + id + " ",
-		"data@36h":                  "data  2026-12-19T23:00:00Z",
-		"data@2026-12-20":           "data  2026-12-20T22:59:59Z",
-		"data@2026-12-20T15:04":     "data  2026-12-20T14:04:00Z",
-		"data@2026-12-20 15:04:05":  "data  2026-12-20T14:04:05Z",
-		"data@2026-12-20T15:04:05Z": "data  2026-12-20T15:04:05Z",
-		"data@-1h":                  "no time",
-		"data@":                     "no time",
-		"data@friday":               "no time",
+		"data":                         "data  ",
+		id:                             " " + id + " ",
+		"data@" + id:                   "data " + id + " ",
+		"data@36h":                     "data  2026-12-19T23:00:00Z",
+		"data@2026-12-20":              "data  2026-12-20T22:59:59.999999999Z",
+		"data@2026-12-20T15:04":        "data  2026-12-20T14:04:59.999999999Z",
+		"data@2026-12-20 15:04:05":     "data  2026-12-20T14:04:05.999999999Z",
+		"data@2026-12-20 15:04:05 UTC": "data  2026-12-20T15:04:05.999999999Z",
+		"data@2026-12-20T15:04:05.25Z": "data  2026-12-20T15:04:05.25Z",
+		"data@2026-12-20T15:04:05Z":    "data  2026-12-20T15:04:05.999999999Z",
+		"data@-1h":                     "no time",
+		"data@":                        "no time",
+		"data@friday":                  "no time",
 	} {
 		r, err := api.NamedBackup(text, now)
 		got := ""
@@ -34,7 +36,7 @@ func TestNamedBackup(t *testing.T) {
 		} else {
 			got = r.Volume + " " + r.Id + " "
 			if r.Until != nil {
-				got += r.Until.AsTime().Format(time.RFC3339)
+				got += r.Until.AsTime().Format(time.RFC3339Nano)
 			}
 		}
 		if got != want && (want != "no time" || !strings.Contains(got, want)) {
