@@ -94,7 +94,7 @@ func (r *Room) newest(ctx context.Context, f Filter) (*Saved, error) {
 	case len(list) > 0:
 		b := &list[len(list)-1]
 		return nil, fmt.Errorf("%w: target %s does not answer, and may have a newer backup than that of %s at %s: %s\n"+
-			"  to take that one: --target %[4]s", cluster.ErrRefused, silent[0].Node, b.Taken.Format(time.DateTime),
+			"  to take that one: --target %[4]s", cluster.ErrRefused, silent[0].Node, status.Moment(b.Taken),
 			b.Target, silent[0].Error)
 	case len(silent) > 0:
 		return nil, errors.New(silent[0].Error)
@@ -103,7 +103,7 @@ func (r *Room) newest(ctx context.Context, f Filter) (*Saved, error) {
 		f.Until = time.Time{}
 		if list, _, err = r.Backups(ctx, f); err == nil && len(list) > 0 {
 			return nil, fmt.Errorf("there is no such backup: %w\n  the oldest one of %s is of %s", cluster.ErrNotFound,
-				list[0].Volume, list[0].Taken.UTC().Format("2006-01-02 15:04:05 UTC"))
+				list[0].Volume, status.Moment(list[0].Taken))
 		}
 	}
 	return nil, fmt.Errorf("there is no such backup: %w\n  see: twinsan backup list; those of a lost cluster: twinsan "+
@@ -146,7 +146,7 @@ func (r *Room) VerifyBackup(ctx context.Context, f Filter, progress func(b *Save
 		return refused(err)
 	}
 	found := fmt.Errorf("%w: the backup of volume %s of %s at %s is damaged: %d objects are not what was stored",
-		backup.ErrDamaged, b.Volume, b.Taken.Format(time.DateTime), b.Target, damaged)
+		backup.ErrDamaged, b.Volume, status.Moment(b.Taken), b.Target, damaged)
 	if err != nil { // later backups do not know of the damage
 		return fmt.Errorf("%w\n  verify it again when this is mended: %w", found, err)
 	}

@@ -2,7 +2,6 @@ package status
 
 import (
 	"fmt"
-	"time"
 
 	"github.com/twinsan/twinsan/server/cluster"
 )
@@ -18,7 +17,7 @@ func alertProblems(receivers []*cluster.AlertReceiver) (list []Problem) {
 	for _, r := range receivers {
 		if r.Trouble != "" {
 			list = append(list, Problem{Healthy, AlertFailed, ReceiverOf(r.Name),
-				fmt.Sprintf("alerts do not reach %s since %s: %s", r.Name, r.TroubleSince.Format(time.DateTime),
+				fmt.Sprintf("alerts do not reach %s since %s: %s", r.Name, Moment(r.TroubleSince),
 					r.Trouble),
 				"no alert arrives there when something fails", "twinsan alert test " + r.Name})
 		}

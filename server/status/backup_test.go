@@ -68,10 +68,10 @@ func TestPruneFailure(t *testing.T) {
 	record(time.Hour, "nas2", "no answer")
 	check("", "")
 	record(2*time.Hour, "nas", "no answer")
-	check("since 2026-12-01 10:00:00: no answer", "every hour")
+	check("since 2026-12-01 10:00:00 UTC: no answer", "every hour")
 	record(3*time.Hour, "nas", "a backup is missing\n  delete it")
 	record(3*time.Hour, "nas2", "")
-	check("since 2026-12-01 10:00:00: a backup is missing", "delete it")
+	check("since 2026-12-01 10:00:00 UTC: a backup is missing", "delete it")
 	record(4*time.Hour, "nas", "")
 	check("", "")
 }
