@@ -28,7 +28,7 @@ func NamedBackup(text string, now time.Time) (*v1.RestoreBackupRequest, error) {
 	case IsBackupID(when):
 		return &v1.RestoreBackupRequest{Volume: volume, Id: when}, nil
 	}
-	if ago, err := time.ParseDuration(when); err == nil && ago >= 0 {
+	if ago, err := ParseSpan(when); err == nil && ago >= 0 {
 		return &v1.RestoreBackupRequest{Volume: volume, Until: timestamppb.New(now.Add(-ago))}, nil
 	}
 	if until, ok := endOf(when, now.Location()); ok {

@@ -23,17 +23,6 @@ func Word(value interface{ String() string }, prefix string) string {
 	return strings.ToLower(word)
 }
 
-// Span returns a length of time as people write it: 24h, not 24h0m0s.
-func Span(d time.Duration) string {
-	text := d.String()
-	for _, zero := range []string{"m0s", "h0m"} {
-		if strings.HasSuffix(text, zero) {
-			text = text[:len(text)-2]
-		}
-	}
-	return text
-}
-
 func stamp(t time.Time) *timestamppb.Timestamp {
 	if t.IsZero() {
 		return nil

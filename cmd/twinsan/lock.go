@@ -12,7 +12,7 @@ import (
 
 // parseLock reads for how long to lock a snapshot: days, as 30d, or a time like 12h.
 func parseLock(text string) (*durationpb.Duration, error) {
-	if d, err := parseSpan(text); err == nil && d > 0 {
+	if d, err := api.ParseSpan(text); err == nil && d > 0 {
 		return durationpb.New(d), nil
 	}
 	return nil, usage("%q is no time to lock a snapshot: want days like 30d, or a time like 12h", text)

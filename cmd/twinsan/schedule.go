@@ -49,7 +49,7 @@ func (s *schedulesPage) text(p *printer) {
 type period uint64
 
 func (e *period) Set(text string) error {
-	d, err := parseSpan(text)
+	d, err := api.ParseSpan(text)
 	if err != nil || d < time.Second || d%time.Second != 0 {
 		return fmt.Errorf("%q is no period: want 15m, 1h, 1d, 1w", text)
 	}

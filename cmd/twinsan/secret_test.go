@@ -4,7 +4,6 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"time"
 )
 
 // Secrets come from editors and shells of all systems.
@@ -24,16 +23,6 @@ func TestSecretFiles(t *testing.T) {
 		got, err := (&app{}).readSecret("--password-file", file, "password")
 		if got != x.want || (err == nil) != (x.want != "") {
 			t.Errorf("%s: got %q, %v", name, got, err)
-		}
-	}
-}
-
-func TestSpans(t *testing.T) {
-	for text, want := range map[string]time.Duration{"30d": 720 * time.Hour, "2w": 336 * time.Hour, "1h30m": 90 * time.Minute,
-		"0": 0, "90": -1, "d": -1, "3 days": -1, "99999d": -1} {
-		got, err := parseSpan(text)
-		if want < 0 && err == nil || want >= 0 && (err != nil || got != want) {
-			t.Errorf("%q: got %v, %v", text, got, err)
 		}
 	}
 }

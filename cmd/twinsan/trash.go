@@ -91,7 +91,7 @@ of a deleted volume is destroyed at once. This is for volumes that are deleted f
 on. When a pool gets full, the oldest deleted volumes go earlier.`,
 		Example: "  twinsan cluster set trash 24h\n  twinsan cluster set trash 0",
 		RunE: func(c *cobra.Command, args []string) error {
-			keep, err := parseSpan(args[0])
+			keep, err := api.ParseSpan(args[0])
 			if err != nil || keep < 0 {
 				return usage("trash %s: want a time like 24h or 7d, or 0", args[0])
 			}
