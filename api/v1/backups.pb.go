@@ -1305,7 +1305,8 @@ func (x *ListBackupsResponse) GetUnreachable() []*Unreachable {
 type VerifyBackupRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Empty: the newest backup of the volume.
-	Id     string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// Its name or UUID. If two volumes had the name in the same period, it finds only backups of the volume here.
 	Volume string `protobuf:"bytes,2,opt,name=volume,proto3" json:"volume,omitempty"`
 	Target string `protobuf:"bytes,3,opt,name=target,proto3" json:"target,omitempty"`
 	// Take the newest backup from this time or before.

@@ -27,7 +27,7 @@ type Filter struct {
 	Target string
 	Volume string    // name or UUID that the volume had
 	ID     string    // of one backup
-	Until  time.Time // the newest backup from this time or before
+	Until  time.Time // where one backup is chosen: the newest from this time or before
 }
 
 // listMax is how long a list of backups may take. It is below the time that the command line waits.
@@ -73,41 +73,13 @@ func (r *Room) Backups(ctx context.Context, f Filter) ([]Saved, []status.Unreach
 			silent = append(silent, status.Unreachable{Node: t.Name, Error: errs[i].Error()})
 		}
 		for _, b := range lists[i] {
-			if (f.Volume == "" || f.Volume == b.Volume || f.Volume == b.VolumeID) && (f.ID == "" || f.ID == b.ID) &&
-				(f.Until.IsZero() || !b.Taken.After(f.Until)) {
+			if (f.Volume == "" || f.Volume == b.Volume || f.Volume == b.VolumeID) && (f.ID == "" || f.ID == b.ID) {
 				out = append(out, Saved{t.Name, b})
 			}
 		}
 	}
 	slices.SortStableFunc(out, func(a, b Saved) int { return a.Taken.Compare(b.Taken) })
 	return out, silent, nil
-}
-
-// newest returns the newest backup that is meant, or an error. A target that does not answer may have a newer one.
-func (r *Room) newest(ctx context.Context, f Filter) (*Saved, error) {
-	list, silent, err := r.Backups(ctx, f)
-	switch {
-	case err != nil:
-		return nil, err
-	case len(list) > 0 && (len(silent) == 0 || f.ID != ""):
-		return &list[len(list)-1], nil
-	case len(list) > 0:
-		b := &list[len(list)-1]
-		return nil, fmt.Errorf("%w: target %s does not answer, and may have a newer backup than that of %s at %s: %s\n"+
-			"  to take that one: --target %[4]s", cluster.ErrRefused, silent[0].Node, status.Moment(b.Taken),
-			b.Target, silent[0].Error)
-	case len(silent) > 0:
-		return nil, errors.New(silent[0].Error)
-	}
-	if !f.Until.IsZero() {
-		f.Until = time.Time{}
-		if list, _, err = r.Backups(ctx, f); err == nil && len(list) > 0 {
-			return nil, fmt.Errorf("there is no such backup: %w\n  the oldest one of %s is of %s", cluster.ErrNotFound,
-				list[0].Volume, status.Moment(list[0].Taken))
-		}
-	}
-	return nil, fmt.Errorf("there is no such backup: %w\n  see: twinsan backup list; those of a lost cluster: twinsan "+
-		"backup target add NAME PLACE --key-file FILE", cluster.ErrNotFound)
 }
 
 // VerifyBackup reads everything that a backup needs. progress gets how many objects were read, of how many, now and
