@@ -24,8 +24,8 @@ func snapshotMessage(s *server.Snapshot) *v1.Snapshot {
 		Id: uint64(s.ID), Name: s.Name, Volume: s.Volume, State: enum[v1.SnapshotState](v1.SnapshotState_value,
 			"SNAPSHOT_STATE_", string(s.State)),
 		Created: stamp(s.Created), SizeBytes: s.Size, MappedBytes: s.Mapped, Group: s.Group, Scheduled: s.Scheduled,
-		Replicated: s.Replicated,
-		Clones:     s.Clones, LockedUntil: stamp(s.Locked),
+		Replicated: s.Replicated, ForBackup: s.ForBackup, Temporary: s.Temporary,
+		Clones: s.Clones, LockedUntil: stamp(s.Locked),
 	}
 }
 

@@ -52,6 +52,9 @@ func TestBackup(t *testing.T) {
 	if err != nil || len(list) != 2 || list[0].Changed != 2<<20 || list[1].Changed != 4096 {
 		t.Fatalf("%v, %+v", err, list)
 	}
+	if list, err := n.Snapshots.Snapshots(ctx, "", true); err != nil || len(list) != 1 || !list[0].ForBackup {
+		t.Errorf("the base of the next backup: %v, %+v", err, list)
+	}
 	if _, _, err := n.Volumes.DeleteVolume(ctx, Deletion{Name: "vm", Now: true}); err != nil {
 		t.Errorf("the snapshot of a backup keeps its volume: %v", err)
 	}

@@ -69,6 +69,9 @@ func TestTemporarySnapshot(t *testing.T) {
 	if _, err := n.Snapshots.TakeTemporary(ctx, "export-1", []string{"vm"}, ""); err != nil {
 		t.Fatal(err)
 	}
+	if list, err := n.Snapshots.Snapshots(ctx, "vm", true); err != nil || list[0].Temporary || !list[1].Temporary {
+		t.Errorf("%v, %+v", err, list)
+	}
 	found := func() *time.Time {
 		if s := n.cluster.State().SnapshotNamed(id, "export-1"); s != nil {
 			return &s.Until

@@ -29,6 +29,8 @@ type Snapshot struct {
 	Scheduled bool
 	// Replicated: taken for a copy in another cluster.
 	Replicated bool
+	ForBackup  bool      // the next backup deletes it
+	Temporary  bool      // the cluster deletes it a day after it was last read
 	Clones     []string  // volumes that were cloned from it
 	Locked     time.Time // until then nobody can delete it; zero: it was never locked
 }

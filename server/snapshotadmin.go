@@ -29,7 +29,8 @@ type Snapshots struct {
 // snapshotOf describes a recorded snapshot.
 func (sn *Snapshots) snapshotOf(state *cluster.State, s *cluster.Snapshot) Snapshot {
 	x := Snapshot{ID: s.ID, Name: s.Name, Volume: state.VolumeName(s.Volume), State: SnapshotReady, Created: s.Created,
-		Size: s.SizeBytes, Scheduled: s.Scheduled, Replicated: s.Replicated, Locked: s.LockedUntil}
+		Size: s.SizeBytes, Scheduled: s.Scheduled, Replicated: s.Replicated, Locked: s.LockedUntil,
+		ForBackup: state.ForBackup(s), Temporary: !s.Until.IsZero()}
 	if s.State == cluster.SnapshotPending {
 		x.State = SnapshotPending
 	}

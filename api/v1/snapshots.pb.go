@@ -97,7 +97,11 @@ type Snapshot struct {
 	// Until then nobody can delete it; absent: it was never locked.
 	LockedUntil *timestamppb.Timestamp `protobuf:"bytes,100,opt,name=locked_until,json=lockedUntil,proto3" json:"locked_until,omitempty"`
 	// Taken to replicate the volume with another cluster; it is deleted when it is not needed.
-	Replicated    bool `protobuf:"varint,101,opt,name=replicated,proto3" json:"replicated,omitempty"`
+	Replicated bool `protobuf:"varint,101,opt,name=replicated,proto3" json:"replicated,omitempty"`
+	// Taken for a backup; it is deleted when the next backup is complete.
+	ForBackup bool `protobuf:"varint,102,opt,name=for_backup,json=forBackup,proto3" json:"for_backup,omitempty"`
+	// Taken as temporary, as an export does; it is deleted a day after it was last read.
+	Temporary     bool `protobuf:"varint,103,opt,name=temporary,proto3" json:"temporary,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -212,6 +216,20 @@ func (x *Snapshot) GetLockedUntil() *timestamppb.Timestamp {
 func (x *Snapshot) GetReplicated() bool {
 	if x != nil {
 		return x.Replicated
+	}
+	return false
+}
+
+func (x *Snapshot) GetForBackup() bool {
+	if x != nil {
+		return x.ForBackup
+	}
+	return false
+}
+
+func (x *Snapshot) GetTemporary() bool {
+	if x != nil {
+		return x.Temporary
 	}
 	return false
 }
@@ -1420,7 +1438,7 @@ var File_snapshots_proto protoreflect.FileDescriptor
 const file_snapshots_proto_rawDesc = "" +
 	"\n" +
 	"\x0fsnapshots.proto\x12\n" +
-	"twinsan.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x0esessions.proto\x1a\rvolumes.proto\"\x9a\x03\n" +
+	"twinsan.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x0esessions.proto\x1a\rvolumes.proto\"\xd7\x03\n" +
 	"\bSnapshot\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
@@ -1437,7 +1455,10 @@ const file_snapshots_proto_rawDesc = "" +
 	"\flocked_until\x18d \x01(\v2\x1a.google.protobuf.TimestampR\vlockedUntil\x12\x1e\n" +
 	"\n" +
 	"replicated\x18e \x01(\bR\n" +
-	"replicated\"K\n" +
+	"replicated\x12\x1d\n" +
+	"\n" +
+	"for_backup\x18f \x01(\bR\tforBackup\x12\x1c\n" +
+	"\ttemporary\x18g \x01(\bR\ttemporary\"K\n" +
 	"\x14ListSnapshotsRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x1b\n" +
 	"\tnode_only\x18\x02 \x01(\bR\bnodeOnly\"K\n" +

@@ -29,17 +29,34 @@ type snapshotView struct {
 	Group      []string   `json:"group"`
 	Scheduled  bool       `json:"scheduled"`
 	Replicated bool       `json:"replicated,omitempty"`
+	ForBackup  bool       `json:"for_backup,omitempty"`
+	Temporary  bool       `json:"temporary,omitempty"`
 	Clones     []string   `json:"clones"`
 	Locked     *time.Time `json:"locked_until,omitempty"`
 }
 
 func viewSnapshot(s *v1.Snapshot) snapshotView {
 	return snapshotView{s.Id, s.Name, s.Volume, api.Word(s.State, "SNAPSHOT_STATE_"), moment(api.Time(s.Created)),
-		s.SizeBytes, s.MappedBytes,
-		words(s.Group), s.Scheduled, s.Replicated, words(s.Clones), moment(api.Time(s.LockedUntil))}
+		s.SizeBytes, s.MappedBytes, words(s.Group), s.Scheduled, s.Replicated, s.ForBackup, s.Temporary,
+		words(s.Clones), moment(api.Time(s.LockedUntil))}
 }
 
 func (s *snapshotView) full() string { return s.Volume + "@" + s.Name }
+
+// by says who has taken the snapshot: in a word, and with what will become of it.
+func (s *snapshotView) by() (word, phrase string) {
+	switch {
+	case s.Replicated:
+		return "replication", "replication with another cluster, which deletes it some day"
+	case s.Scheduled:
+		return "schedule", "the schedule of the volume, which deletes it some day"
+	case s.ForBackup:
+		return "backup", "a backup; the next backup deletes it"
+	case s.Temporary:
+		return "export", "an export; it is deleted a day after it was last read"
+	}
+	return "administrator", "administrator"
+}
 
 type snapshotsPage struct {
 	version1
@@ -50,13 +67,7 @@ func (s *snapshotsPage) text(p *printer) {
 	rows := [][]string{}
 	locks := slices.ContainsFunc(s.Snapshots, func(x snapshotView) bool { return x.Locked != nil })
 	for _, x := range s.Snapshots {
-		by := "administrator"
-		if x.Scheduled {
-			by = "schedule"
-		}
-		if x.Replicated {
-			by = "replication"
-		}
+		by, _ := x.by()
 		row := []string{x.full(), x.State, since(x.Created), p.size(x.Size), p.size(x.Mapped), by, list(x.Clones)}
 		if locks {
 			row = append(row, orNone(since(x.Locked)))
@@ -77,16 +88,11 @@ type snapshotPage struct {
 
 func (s *snapshotPage) text(p *printer) {
 	x := s.Snapshot
-	group, by := "", "administrator"
+	group := ""
 	if len(x.Group) > 1 {
 		group = list(x.Group)
 	}
-	if x.Scheduled {
-		by = "the schedule of the volume, which deletes it some day"
-	}
-	if x.Replicated {
-		by = "replication with another cluster, which deletes it some day"
-	}
+	_, by := x.by()
 	p.facts("snapshot", x.full(), "state", x.State, "created", since(x.Created), "size", p.size(x.Size), "mapped",
 		p.size(x.Mapped),
 		"taken by", by, "together with", group, "clones", list(x.Clones),

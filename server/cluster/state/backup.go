@@ -250,11 +250,11 @@ func (s *State) RestoredWith(target, backup string) *Volume {
 
 // OwnSnapshots counts the snapshots of a volume that were not taken for backups.
 func (s *State) OwnSnapshots(volume vol.ID) int {
-	return len(without(s.SnapshotsOf(volume), s.forBackup))
+	return len(without(s.SnapshotsOf(volume), s.ForBackup))
 }
 
-// forBackup returns whether the cluster keeps a snapshot only for a backup.
-func (s *State) forBackup(x *Snapshot) bool {
+// ForBackup returns whether the cluster keeps a snapshot only for a backup.
+func (s *State) ForBackup(x *Snapshot) bool {
 	return slices.ContainsFunc(s.SavedVolumes, func(v *SavedVolume) bool { return v.Snapshot == x.ID }) ||
 		slices.ContainsFunc(s.BackupJobs, func(j *BackupJob) bool { return j.Snapshot == x.ID })
 }

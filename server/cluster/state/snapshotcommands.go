@@ -257,7 +257,7 @@ func (e *edit) mayDrop(s *Snapshot) Result {
 // mayDropAll refuses to delete a volume if one of its snapshots is pending or in use, or if there are snapshots and all
 // is false.
 func (e *edit) mayDropAll(v *Volume, mine []*Snapshot, all bool) Result {
-	if own := len(without(mine, e.s.forBackup)); own > 0 && !all {
+	if own := len(without(mine, e.s.ForBackup)); own > 0 && !all {
 		return refuse(CodeRefused, "volume %s has %d snapshots\n  delete them first, or with the volume: "+
 			"--with-snapshots", v.Name, own)
 	}

@@ -38,7 +38,7 @@ func (x *TrashVolume) apply(e *edit) Result {
 		return r
 	}
 	// Snapshots for backups are not kept: if the volume were restored, nothing would delete them.
-	mine = without(mine, func(s *Snapshot) bool { return e.s.forBackup(s) && s.LockedUntil.IsZero() })
+	mine = without(mine, func(s *Snapshot) bool { return e.s.ForBackup(s) && s.LockedUntil.IsZero() })
 	if len(e.s.Trash) >= maxTrash {
 		oldest := max(0, slices.IndexFunc(e.s.Trash, func(t *Trashed) bool { return !t.locked(e.env.Now) }))
 		why := fmt.Sprintf("%d deleted volumes are kept at most", maxTrash)
