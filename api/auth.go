@@ -208,7 +208,7 @@ func (g *gate) unary(ctx context.Context, request any, info *grpc.UnaryServerInf
 	if err := g.markDated(ctx, info.FullMethod); err != nil {
 		return nil, err
 	}
-	ctx = context.WithValue(server.WithCaller(ctx, who.String()), addressKey{}, who.address)
+	ctx = context.WithValue(server.WithCaller(ctx, who.String()), callerKey{}, who)
 	return handler(ctx, request)
 }
 

@@ -141,7 +141,8 @@ func (s *backupService) RemoveBackupTarget(ctx context.Context, r *v1.RemoveBack
 func (s *backupService) SetBackupSchedule(ctx context.Context, r *v1.SetBackupScheduleRequest) (
 	*v1.SetBackupScheduleResponse, error) {
 	x, err := s.backend.SetBackupSchedule(ctx, backups.Schedule{Target: r.GetTarget(), Volumes: r.GetVolumes(),
-		Every: r.GetEvery().AsDuration(), SameInterval: r.GetSameInterval(), Keep: policyOf(r.GetKeep())})
+		Every: r.GetEvery().AsDuration(), SameInterval: r.GetSameInterval(), Keep: policyOf(r.GetKeep()),
+		Operator: !callerIn(ctx).admin})
 	if err != nil || x.Every == 0 {
 		return &v1.SetBackupScheduleResponse{}, err
 	}

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"strings"
@@ -43,15 +44,16 @@ func (c caller) from(ctx context.Context) caller {
 	return c
 }
 
-type addressKey struct{}
+type callerKey struct{}
+
+// callerIn returns who has made a call that is no stream.
+func callerIn(ctx context.Context) caller {
+	who, _ := ctx.Value(callerKey{}).(caller)
+	return who
+}
 
 // addressOf returns where a call came from.
-func addressOf(ctx context.Context) string {
-	if address, _ := ctx.Value(addressKey{}).(string); address != "" {
-		return address
-	}
-	return "this machine"
-}
+func addressOf(ctx context.Context) string { return cmp.Or(callerIn(ctx).address, "this machine") }
 
 // String returns the caller as events show it.
 func (c caller) String() string {

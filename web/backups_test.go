@@ -31,6 +31,13 @@ func TestBackups(t *testing.T) {
 	b.Mu.Unlock()
 	code, text = operator.send("/do/backup-schedule", "volume", "csv1", "target", "nas", "every", "6h", "back", "/backups")
 	wants(t, "a schedule", code, text, 200, "<td>6h</td>", "no backup yet", "not of the same moment as those of log")
+	admin.send("/do/backup-schedule", "volume", "csv1", "target", "nas", "every", "6h", "back", "/backups")
+	b.Mu.Lock()
+	roles := regexp.MustCompile(`Operator:\w+`).FindAllString(strings.Join(b.Calls, "\n"), -1)
+	b.Mu.Unlock()
+	if got := strings.Join(roles, " "); got != "Operator:true Operator:false" {
+		t.Errorf("the schedules of an operator and an administrator: %s", got)
+	}
 	code, text = operator.send("/do/backup-run", "volume", "csv1", "target", "nas", "back", "/backups")
 	wants(t, "a run", code, text, 200, "Volume csv1 is being saved at nas")
 	code, text = operator.send("/do/backup-restore", "backup", "csv1@friday", "name", "csv2", "back", "/backups")

@@ -570,7 +570,8 @@ type SetBackupScheduleRequest struct {
 	// Absent: the volumes have no schedule any more.
 	Every *durationpb.Duration `protobuf:"bytes,3,opt,name=every,proto3" json:"every,omitempty"`
 	// Absent numbers stay as they are. New schedules keep 24 hourly, 14 daily, 8 weekly and 12 monthly backups. A new
-	// schedule is refused if it would delete existing backups only because numbers are absent.
+	// schedule is refused if it would delete existing backups only because numbers are absent. Only administrators may
+	// lower a number.
 	Keep *BackupPolicy `protobuf:"bytes,4,opt,name=keep,proto3" json:"keep,omitempty"`
 	// "every" counts only if none of the volumes has a schedule at the target. Else their shortest interval stays.
 	SameInterval  bool `protobuf:"varint,5,opt,name=same_interval,json=sameInterval,proto3" json:"same_interval,omitempty"`

@@ -51,40 +51,53 @@ func completed(given backup.Policy, k cluster.BackupKeep) (cluster.BackupKeep, e
 	return k, nil
 }
 
-// spareBackups refuses to keep fewer backups than a volume has, if nobody has asked for that. The cluster forgets the
-// numbers of a schedule that ends, but its backups stay, and the numbers of a new schedule may be far lower.
+// spareBackups refuses a schedule that would delete backups, unless an administrator has asked for that. The cluster
+// forgets the numbers of a schedule that ends, but its backups stay, and the numbers of a new one may be far lower.
 func (r *Room) spareBackups(ctx context.Context, state *cluster.State, t *cluster.BackupTarget, ids []vol.ID,
-	given backup.Policy, keep cluster.BackupKeep) error {
+	s *Schedule, keep cluster.BackupKeep) error {
+	asked, err := completed(s.Keep, keepAll)
+	advice := fmt.Sprintf("give twinsan backup schedule all numbers; larger ones keep more: --keep-hourly %d "+
+		"--keep-daily %d --keep-weekly %d --keep-monthly %d", keep.Hourly, keep.Daily, keep.Weekly, keep.Monthly)
+	if err == nil && s.Operator {
+		err = refuseLower(state, t.Name, ids, keep)
+		// Larger numbers do not count: 500 hourly backups would keep those of years for three weeks only.
+		keep, asked, advice = firstKeep, keepAll, "an administrator can begin it, with numbers that keep them"
+	}
 	ids = slices.DeleteFunc(slices.Clone(ids), func(id vol.ID) bool { return state.BackupSchedule(t.Name, id) != nil })
-	asked, err := completed(given, keepAll)
 	if err != nil || len(ids) == 0 || asked == keep {
 		return err
 	}
-	flags := fmt.Sprintf("--keep-hourly %d --keep-daily %d --keep-weekly %d --keep-monthly %d", keep.Hourly, keep.Daily,
-		keep.Weekly, keep.Monthly)
 	all, silent, err := r.Backups(ctx, Filter{Target: t.Name})
 	if err != nil {
 		return err
 	}
 	if len(silent) > 0 {
 		return fmt.Errorf("%w: target %s does not answer, and may have backups that a new schedule would delete: %s\n"+
-			"  repeat when it answers, or give all numbers, such as %s",
-			cluster.ErrRefused, t.Name, silent[0].Error, flags)
+			"  repeat when it answers, or %s", cluster.ErrRefused, t.Name, silent[0].Error, advice)
+	}
+	byVolume, now := map[string][]backup.Backup{}, r.now()
+	for _, b := range all {
+		byVolume[b.VolumeID] = append(byVolume[b.VolumeID], b.Backup)
 	}
 	for _, id := range ids {
 		v := state.Volume(id)
-		var mine []backup.Backup
-		for _, b := range all {
-			if b.VolumeID == v.UUID.String() {
-				mine = append(mine, b.Backup)
-			}
+		mine := byVolume[v.UUID.String()]
+		if n := len(backup.Keep(policyOf(keep), mine, now)); n > len(backup.Keep(policyOf(asked), mine, now)) {
+			return fmt.Errorf("%w: the new schedule would delete %d of the %d backups of volume %s at %s\n  %s",
+				cluster.ErrRefused, n, len(mine), v.Name, t.Name, advice)
 		}
-		now := r.now()
-		deleted := len(backup.Keep(policyOf(keep), mine, now))
-		if deleted > len(backup.Keep(policyOf(asked), mine, now)) {
-			return fmt.Errorf("%w: the new schedule would delete %d of the %d backups of volume %s at %s\n"+
-				"  to delete them, add to twinsan backup schedule: %s\n  to keep them, give larger numbers",
-				cluster.ErrRefused, deleted, len(mine), v.Name, t.Name, flags)
+	}
+	return nil
+}
+
+// refuseLower returns an error if a number is below that of a volume's schedule or, without one, of firstKeep.
+func refuseLower(state *cluster.State, target string, ids []vol.ID, k cluster.BackupKeep) error {
+	for _, id := range ids {
+		least := keepOf(state, target, []vol.ID{id})
+		if k.Hourly < least.Hourly || k.Daily < least.Daily || k.Weekly < least.Weekly || k.Monthly < least.Monthly {
+			return fmt.Errorf("%w: it takes the role administrator to keep fewer backups of volume %s than %d hourly, "+
+				"%d daily, %d weekly and %d monthly", cluster.ErrRefused, state.VolumeName(id), least.Hourly,
+				least.Daily, least.Weekly, least.Monthly)
 		}
 	}
 	return nil

@@ -20,6 +20,8 @@ type Schedule struct {
 	// SameInterval: Every counts only if none of the volumes has a schedule. Else their shortest interval stays.
 	SameInterval bool
 	Keep         backup.Policy // numbers may be AsBefore
+	// Operator: the caller may not delete backups, and so may not keep fewer of them either.
+	Operator bool
 }
 
 // Scheduled is the outcome of SetBackupSchedule.
@@ -46,7 +48,7 @@ func (r *Room) SetBackupSchedule(ctx context.Context, s Schedule) (Scheduled, er
 	}
 	var out Scheduled
 	if s.Every != 0 {
-		if err := r.spareBackups(ctx, state, t, ids, s.Keep, keep); err != nil {
+		if err := r.spareBackups(ctx, state, t, ids, &s, keep); err != nil {
 			return Scheduled{}, err
 		}
 		out = s.outcome(state, t.Name, ids)

@@ -108,3 +108,44 @@ func TestNewScheduleSparesBackups(t *testing.T) {
 		}
 	})
 }
+
+// An operator may not delete backups, and cannot have a schedule do it.
+func TestOperatorKeepsBackups(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b, _ := pair(t)
+		many := backup.Policy{Hourly: 48, Daily: 2, Weekly: 2, Monthly: 2}
+		if _, err := a.room.SetBackupSchedule(t.Context(), Schedule{Volumes: []string{"vm1"}, Every: time.Hour,
+			Keep: many}); err != nil {
+			t.Fatal(err)
+		}
+		live(t, 30*time.Hour, nil, a, b)
+		keep := func(hourly, daily, weekly, monthly int) backup.Policy {
+			return backup.Policy{Hourly: hourly, Daily: daily, Weekly: weekly, Monthly: monthly}
+		}
+		for i, step := range []struct {
+			volumes string
+			every   time.Duration
+			keep    backup.Policy
+			refusal string
+		}{
+			{"vm1", time.Hour, keep(47, 2, 2, 2), "role administrator"},
+			{"vm1", time.Hour, keep(48, 1, 2, 2), "role administrator"},
+			{"vm1", time.Hour, keep(48, 2, 1, 2), "role administrator"},
+			{"vm1", time.Hour, keep(48, 2, 2, 1), "role administrator"},
+			{"vm1", 2 * time.Hour, same, ""},
+			{"vm1", time.Hour, keep(49, 3, 3, 3), ""},
+			{"vm1 vm2", time.Hour, same, "fewer backups of volume vm2"},
+			{"vm2", time.Hour, same, ""},
+			{"vm1", 0, same, ""},
+			{"vm1", time.Hour, keep(1, 0, 0, 0), "role administrator"},
+			{"vm1", time.Hour, policyOf(firstKeep), "an administrator can begin it"},
+			{"vm1", time.Hour, keep(500, 14, 8, 12), "an administrator can begin it"},
+		} {
+			_, err := a.room.SetBackupSchedule(t.Context(), Schedule{Volumes: strings.Fields(step.volumes),
+				Every: step.every, Keep: step.keep, Operator: true})
+			if (err == nil) != (step.refusal == "") || err != nil && !strings.Contains(err.Error(), step.refusal) {
+				t.Errorf("step %d: %v, want %q", i, err, step.refusal)
+			}
+		}
+	})
+}
