@@ -63,8 +63,8 @@ func (r *Room) spareBackups(ctx context.Context, state *cluster.State, t *cluste
 		// Larger numbers do not count: 500 hourly backups would keep those of years for three weeks only.
 		keep, asked, advice = firstKeep, keepAll, "an administrator can begin it, with numbers that keep them"
 	}
-	ids = slices.DeleteFunc(slices.Clone(ids), func(id vol.ID) bool { return state.BackupSchedule(t.Name, id) != nil })
-	if err != nil || len(ids) == 0 || asked == keep {
+	isNew := func(id vol.ID) bool { return state.BackupSchedule(t.Name, id) == nil }
+	if err != nil || asked == keep || !slices.ContainsFunc(ids, isNew) {
 		return err
 	}
 	all, silent, err := r.Backups(ctx, Filter{Target: t.Name})
@@ -75,19 +75,31 @@ func (r *Room) spareBackups(ctx context.Context, state *cluster.State, t *cluste
 		return fmt.Errorf("%w: target %s does not answer, and may have backups that a new schedule would delete: %s\n"+
 			"  repeat when it answers, or %s", cluster.ErrRefused, t.Name, silent[0].Error, advice)
 	}
-	byVolume, now := map[string][]backup.Backup{}, r.now()
-	for _, b := range all {
-		byVolume[b.VolumeID] = append(byVolume[b.VolumeID], b.Backup)
+	listed := make([]backup.Backup, len(all))
+	for i := range all {
+		listed[i] = all[i].Backup
 	}
+	g := groupOf(state, &cluster.BackupSchedule{Target: t.Name, Volumes: ids}, listed)
+	deleted, meant := g.unkept(policyOf(keep), r.now()), g.unkept(policyOf(asked), r.now())
 	for _, id := range ids {
 		v := state.Volume(id)
-		mine := byVolume[v.UUID.String()]
-		if n := len(backup.Keep(policyOf(keep), mine, now)); n > len(backup.Keep(policyOf(asked), mine, now)) {
+		if n := countOf(deleted, v); isNew(id) && n > countOf(meant, v) {
 			return fmt.Errorf("%w: the new schedule would delete %d of the %d backups of volume %s at %s\n  %s",
-				cluster.ErrRefused, n, len(mine), v.Name, t.Name, advice)
+				cluster.ErrRefused, n, countOf(g.listed, v), v.Name, t.Name, advice)
 		}
 	}
 	return nil
+}
+
+// countOf returns how many of the backups are of a volume.
+func countOf(list []backup.Backup, v *cluster.Volume) (n int) {
+	volume := v.UUID.String()
+	for i := range list {
+		if list[i].VolumeID == volume {
+			n++
+		}
+	}
+	return n
 }
 
 // refuseLower returns an error if a number is below that of a volume's schedule or, without one, of firstKeep.

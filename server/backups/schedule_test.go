@@ -149,3 +149,29 @@ func TestOperatorKeepsBackups(t *testing.T) {
 		}
 	})
 }
+
+// Backups that stay for the sake of another volume are no reason to refuse a new schedule for both.
+func TestNewScheduleKnowsItsGroup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b, _ := pair(t)
+		for hour := range 30 {
+			volumes := []string{"vm1"}
+			if hour < 6 {
+				volumes = append(volumes, "vm2")
+			}
+			if _, err := a.room.RunBackup(t.Context(), "nas", volumes); err != nil {
+				t.Fatal(err)
+			}
+			live(t, time.Minute, nil, a, b)
+			time.Sleep(59 * time.Minute)
+		}
+		s := Schedule{Volumes: []string{"vm1"}, Every: time.Hour, Keep: same}
+		if _, err := a.room.SetBackupSchedule(t.Context(), s); !errors.Is(err, cluster.ErrRefused) {
+			t.Errorf("for vm1 alone: %v", err)
+		}
+		s.Volumes = []string{"vm1", "vm2"}
+		if _, err := a.room.SetBackupSchedule(t.Context(), s); err != nil {
+			t.Errorf("with vm2, which keeps the six oldest moments: %v", err)
+		}
+	})
+}

@@ -57,7 +57,8 @@ func (a *saving) expired(ctx context.Context, all []backup.Backup, made *backup.
 		return nil, nil
 	}
 	g := groupOf(state, s, all)
-	for _, old := range g.surplus(policyOf(s.Keep), made, damaged, a.now()) {
+	g.damaged = damaged
+	for _, old := range g.surplus(policyOf(s.Keep), made, a.now()) {
 		if state.RestoredWith(a.job.Target, old.ID) == nil {
 			return &old, nil
 		}
@@ -67,8 +68,9 @@ func (a *saving) expired(ctx context.Context, all []backup.Backup, made *backup.
 
 // group has the backups of all volumes of one schedule.
 type group struct {
-	listed []backup.Backup
-	coming []backup.Head // are being made, or were completed after the list was read
+	listed  []backup.Backup
+	coming  []backup.Head   // are being made, or were completed after the list was read
+	damaged map[string]bool // by ID
 }
 
 func groupOf(state *cluster.State, s *cluster.BackupSchedule, all []backup.Backup) (g group) {
@@ -93,37 +95,44 @@ func groupOf(state *cluster.State, s *cluster.BackupSchedule, all []backup.Backu
 	return g
 }
 
-// surplus returns the backups that a schedule does not keep, after it has made a new one.
-//
-//   - A damaged backup never replaces an undamaged one.
-//   - A moment stays for all volumes while one of them keeps it. A large database may miss runs in which its log is
-//     saved, and is of no use without the log of the same moment.
-//   - A volume loses backups only when it has the new moment. So the last one to finish deletes for all.
-func (g *group) surplus(p backup.Policy, made *backup.Backup, damaged map[string]bool, now time.Time) []backup.Backup {
-	whole := slices.DeleteFunc(slices.Clone(g.listed), func(b backup.Backup) bool { return damaged[b.ID] })
-	rest := slices.DeleteFunc(backup.Keep(p, g.listed, now), func(b backup.Backup) bool { return !damaged[b.ID] })
-	// The new one looks older if another node's clock was ahead when it took the last one.
-	out := slices.DeleteFunc(append(backup.Keep(p, whole, now), rest...), func(b backup.Backup) bool {
-		return b.ID == made.ID
+// surplus returns the backups to delete after a schedule has made a new one. A volume loses backups only when it has
+// the new moment, so the last one to finish deletes for all.
+func (g *group) surplus(p backup.Policy, made *backup.Backup, now time.Time) []backup.Backup {
+	finished := map[string]bool{}
+	for _, b := range g.listed {
+		if b.Taken.Equal(made.Taken) && !g.damaged[b.ID] {
+			finished[b.VolumeID] = true
+		}
+	}
+	// The new moment looks older if another node's clock was ahead when it took the last one.
+	return slices.DeleteFunc(g.unkept(p, now), func(b backup.Backup) bool {
+		return !finished[b.VolumeID] || b.Taken.Equal(made.Taken)
 	})
+}
+
+// unkept returns the backups that a policy does not keep. A damaged backup never replaces an undamaged one. A moment
+// stays for all volumes while one of them keeps it: a large database may miss runs in which its log is saved, and is of
+// no use without the log of the same moment.
+func (g *group) unkept(p backup.Policy, now time.Time) []backup.Backup {
+	whole := slices.DeleteFunc(slices.Clone(g.listed), func(b backup.Backup) bool { return g.damaged[b.ID] })
+	rest := slices.DeleteFunc(backup.Keep(p, g.listed, now), func(b backup.Backup) bool { return !g.damaged[b.ID] })
+	out := append(backup.Keep(p, whole, now), rest...)
 	unwanted := map[string]bool{}
 	for _, b := range out {
 		unwanted[b.ID] = true
 	}
-	keepers := map[int64][]string{} // the volumes that keep a moment
-	keep := func(h *backup.Head) { keepers[h.Taken.UnixNano()] = append(keepers[h.Taken.UnixNano()], h.VolumeID) }
-	for i := range g.coming {
-		keep(&g.coming[i])
-	}
-	finished := map[string]bool{}
+	kept := slices.Clone(g.coming)
 	for _, b := range whole {
 		if !unwanted[b.ID] {
-			keep(&b.Head)
+			kept = append(kept, b.Head)
 		}
-		finished[b.VolumeID] = finished[b.VolumeID] || b.Taken.Equal(made.Taken)
+	}
+	keepers := map[int64][]string{} // the volumes that keep a moment
+	for _, h := range kept {
+		keepers[h.Taken.UnixNano()] = append(keepers[h.Taken.UnixNano()], h.VolumeID)
 	}
 	return slices.DeleteFunc(out, func(b backup.Backup) bool {
 		other := func(volume string) bool { return volume != b.VolumeID }
-		return !finished[b.VolumeID] || slices.ContainsFunc(keepers[b.Taken.UnixNano()], other)
+		return slices.ContainsFunc(keepers[b.Taken.UnixNano()], other)
 	})
 }

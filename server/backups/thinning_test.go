@@ -28,8 +28,7 @@ func TestSurplus(t *testing.T) {
 		{"a clock was ahead", "db@2 log@2 db@3 log@3 log@1 db@1", ""},
 		{"one moment was saved twice", "db@2 db@2.0 db@3", "db@2.0"},
 	} {
-		var g group
-		damaged := map[string]bool{}
+		g := group{damaged: map[string]bool{}}
 		for word := range strings.FieldsSeq(test.backups) {
 			id, bad := strings.CutSuffix(word, "!")
 			volume, hour, _ := strings.Cut(id, "@")
@@ -38,10 +37,10 @@ func TestSurplus(t *testing.T) {
 				t.Fatal(err)
 			}
 			g.listed = append(g.listed, backup.Backup{ID: id, Head: backup.Head{VolumeID: volume, Taken: day.Add(after)}})
-			damaged[id] = bad
+			g.damaged[id] = bad
 		}
 		var got []string
-		for _, b := range g.surplus(backup.Policy{Hourly: 2}, &g.listed[len(g.listed)-1], damaged, day.AddDate(0, 0, 1)) {
+		for _, b := range g.surplus(backup.Policy{Hourly: 2}, &g.listed[len(g.listed)-1], day.AddDate(0, 0, 1)) {
 			got = append(got, b.ID)
 		}
 		if slices.Sort(got); strings.Join(got, " ") != test.want {
