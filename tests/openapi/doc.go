@@ -2,5 +2,5 @@
 // "make gen" makes the client.
 package openapi
 
-//go:generate go -C gen build -o ../../../bin/openapi-client .
+//go:generate go -C gen build -buildvcs=false -o ../../../bin/openapi-client .
 //go:generate ../../bin/openapi-client
