@@ -118,7 +118,7 @@ func (r *Room) VerifyBackup(ctx context.Context, f Filter, progress func(b *Save
 		return refused(err)
 	}
 	found := fmt.Errorf("%w: the backup of volume %s of %s at %s is damaged: %d objects are not what was stored",
-		backup.ErrDamaged, b.Volume, status.Moment(b.Taken), b.Target, damaged)
+		backup.ErrDamaged, b.Volume, cluster.Moment(b.Taken), b.Target, damaged)
 	if err != nil { // later backups do not know of the damage
 		return fmt.Errorf("%w\n  verify it again when this is mended: %w", found, err)
 	}

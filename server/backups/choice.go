@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/twinsan/twinsan/server/cluster"
-	"github.com/twinsan/twinsan/server/status"
 )
 
 // newest returns the newest backup that is meant, or an error. A target that does not answer may have a newer one.
@@ -31,13 +30,13 @@ func (r *Room) newest(ctx context.Context, f Filter) (*Saved, error) {
 	case len(list) > 0:
 		b := &list[len(list)-1]
 		return nil, fmt.Errorf("%w: target %s does not answer, and may have a newer backup than that of %s at %s: %s\n"+
-			"  to take that one: --target %[4]s", cluster.ErrRefused, silent[0].Node, status.Moment(b.Taken),
+			"  to take that one: --target %[4]s", cluster.ErrRefused, silent[0].Node, cluster.Moment(b.Taken),
 			b.Target, silent[0].Error)
 	case len(silent) > 0:
 		return nil, errors.New(silent[0].Error)
 	case len(all) > 0:
 		return nil, fmt.Errorf("there is no such backup: %w\n  the oldest one of %s is of %s", cluster.ErrNotFound,
-			all[0].Volume, status.Moment(all[0].Taken))
+			all[0].Volume, cluster.Moment(all[0].Taken))
 	}
 	return nil, fmt.Errorf("there is no such backup: %w\n  see: twinsan backup list; those of a lost cluster: twinsan "+
 		"backup target add NAME PLACE --key-file FILE", cluster.ErrNotFound)
@@ -63,7 +62,7 @@ func (r *Room) refuseNamesake(b *Saved, all []Saved) error {
 			!first[b.VolumeID].After(last[other]) {
 			return fmt.Errorf("%w: two volumes named %s were saved in the same period\n"+
 				"  name one by its UUID: %s (last saved %s) or %s (last saved %s)", cluster.ErrRefused, b.Volume,
-				b.VolumeID, status.Moment(last[b.VolumeID]), other, status.Moment(last[other]))
+				b.VolumeID, cluster.Moment(last[b.VolumeID]), other, cluster.Moment(last[other]))
 		}
 	}
 	return nil

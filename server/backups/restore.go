@@ -63,7 +63,7 @@ func refuseDamaged(ctx context.Context, repository *backup.Repository, b *Saved)
 	}
 	return fmt.Errorf("%w: the backup of volume %s of %s at %s is damaged, as a verification has found\n  restore "+
 		"another one: twinsan backup list %[2]s; or what is left of this one, with --skip-lost", cluster.ErrRefused,
-		b.Volume, status.Moment(b.Taken), b.Target)
+		b.Volume, cluster.Moment(b.Taken), b.Target)
 }
 
 // reserve has the target keep the backup, which other clusters may delete. It fails only if the backup was deleted

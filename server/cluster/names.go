@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"errors"
+	"time"
 
 	"github.com/twinsan/twinsan/server/cluster/state"
 )
@@ -157,3 +158,6 @@ var (
 )
 
 func errorf(kind error, format string, args ...any) error { return state.Errorf(kind, format, args...) }
+
+// Moment formats a time for a message, in UTC.
+func Moment(t time.Time) string { return state.Moment(t) }

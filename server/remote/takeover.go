@@ -148,7 +148,7 @@ func (rc *Receiver) Finish(ctx context.Context, id uuid.UUID) (*State, *Relation
 		// After a failover somebody may need the older points: they stay, as ordinary snapshots.
 		x := &Change{Relation: *next, Release: r.Paused}
 		say(x, cluster.Warning, "replicate-taken-over", "volumes %s have taken over from cluster %s, with its content "+
-			"of %s", NameOf(state, r), state.OtherCluster(r), last.Taken.UTC().Format("2006-01-02 15:04:05 UTC"))
+			"of %s", NameOf(state, r), state.OtherCluster(r), cluster.Moment(last.Taken))
 		return x, nil
 	})
 }

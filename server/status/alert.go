@@ -17,8 +17,7 @@ func alertProblems(receivers []*cluster.AlertReceiver) (list []Problem) {
 	for _, r := range receivers {
 		if r.Trouble != "" {
 			list = append(list, Problem{Healthy, AlertFailed, ReceiverOf(r.Name),
-				fmt.Sprintf("alerts do not reach %s since %s: %s", r.Name, Moment(r.TroubleSince),
-					r.Trouble),
+				fmt.Sprintf("alerts do not reach %s since %s: %s", r.Name, cluster.Moment(r.TroubleSince), r.Trouble),
 				"no alert arrives there when something fails", "twinsan alert test " + r.Name})
 		}
 	}

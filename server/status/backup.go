@@ -86,7 +86,7 @@ func backupProblems(state *cluster.State, now time.Time) (list []Problem) {
 		}
 		list = append(list, Problem{Healthy, "backup-failed", about,
 			fmt.Sprintf("volume %s cannot be %s %s since %s: %s", name(j.Volume), what, j.Target,
-				Moment(j.Since), j.Trouble), risk, "twinsan backup target list"})
+				cluster.Moment(j.Since), j.Trouble), risk, "twinsan backup target list"})
 	}
 	for _, t := range state.BackupTargets {
 		if t.Trouble != "" {
@@ -102,7 +102,7 @@ func backupProblems(state *cluster.State, now time.Time) (list []Problem) {
 		}
 		why, do, _ := strings.Cut(why, "\n  ")
 		list = append(list, Problem{Healthy, "backup-prune-failed", "target " + t.Name,
-			fmt.Sprintf("the space of old backups at %s is not freed since %s: %s", t.Name, Moment(since),
+			fmt.Sprintf("the space of old backups at %s is not freed since %s: %s", t.Name, cluster.Moment(since),
 				why), "the target fills up, and then no volume is saved there",
 			cmp.Or(do, "remove the reason; it is tried again every hour")})
 	}
@@ -111,7 +111,7 @@ func backupProblems(state *cluster.State, now time.Time) (list []Problem) {
 			about := fmt.Sprintf("volume %s at %s", name(s.Volumes[0]), s.Target)
 			list = append(list, Problem{Healthy, "backup-failed", about,
 				fmt.Sprintf("not all volumes of a schedule at %s are saved since %s: %s", s.Target,
-					Moment(s.Since), s.Trouble), "their newest backups grow old", "twinsan backup list"})
+					cluster.Moment(s.Since), s.Trouble), "their newest backups grow old", "twinsan backup list"})
 		}
 		for _, id := range s.Volumes {
 			if BackupIsOld(state, s, id, now) {
@@ -130,7 +130,7 @@ func backupProblems(state *cluster.State, now time.Time) (list []Problem) {
 			p.Remedy = do
 		}
 		p.Cause = fmt.Sprintf("volume %s was not saved at %s at %s: %s", name(o.Volume), o.Target,
-			Moment(o.Ended), why)
+			cluster.Moment(o.Ended), why)
 		if !slices.ContainsFunc(list, func(x Problem) bool { return x.Code == p.Code && x.About == p.About }) {
 			list = append(list, p)
 		}

@@ -13,7 +13,7 @@ func keyProblems(r cluster.KeyRotation) []Problem {
 		return nil
 	}
 	p := Problem{Healthy, "keys-rotating", "", "the keys of the cluster are being replaced since " +
-		Moment(r.Begun), "the old keys are valid until all nodes have the new ones",
+		cluster.Moment(r.Begun), "the old keys are valid until all nodes have the new ones",
 		"twinsan cluster rotate-keys --status"}
 	if len(r.Waiting) > 0 {
 		p.Cause += "; missing: " + strings.Join(r.Waiting, ", ")

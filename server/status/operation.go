@@ -75,7 +75,7 @@ func backupOperation(state *cluster.State, o *cluster.Operation, x *Operation) {
 	x.Done, x.Total = j.Done, j.Total
 	switch {
 	case j.Node == 0 && j.Failures > 0:
-		x.Text = fmt.Sprintf("%s; the next attempt begins at %s", j.Trouble, Moment(j.Retry))
+		x.Text = fmt.Sprintf("%s; the next attempt begins at %s", j.Trouble, cluster.Moment(j.Retry))
 	case j.Node == 0:
 		x.Text = "waits for a node"
 	default:

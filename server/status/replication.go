@@ -54,7 +54,7 @@ func replicationProblems(state *cluster.State, now time.Time) (list []Problem) {
 		case r.Paused && r.Open():
 			list = append(list, Problem{Healthy, "replicate-paused", about,
 				fmt.Sprintf("changes of volumes %s do not go to %s", volumes, other),
-				fmt.Sprintf("the loss of this cluster loses what was written since %s", Moment(newest)),
+				fmt.Sprintf("the loss of this cluster loses what was written since %s", cluster.Moment(newest)),
 				fmt.Sprintf("twinsan replicate resume %s; after a failover: twinsan replicate reverse %[1]s",
 					names[0])})
 		case r.Role == cluster.RelationYields && now.Sub(r.Since) > lateAfter*time.Minute:

@@ -266,7 +266,7 @@ func (e *edit) holdBack(r, next *Relation) {
 	}
 	newest := "no complete snapshot"
 	if p := r.Newest(); p.Name != "" {
-		newest = fmt.Sprintf("snapshot %s of %s", p.Name, p.Taken.UTC().Format("2006-01-02 15:04:05 UTC"))
+		newest = fmt.Sprintf("snapshot %s of %s", p.Name, Moment(p.Taken))
 	}
 	name := e.s.relationName(r)
 	e.event(Warning, "replicate-held", "the replication of volume %s to cluster %s is paused, because the volume was "+
