@@ -36,36 +36,34 @@ func keepOf(state *cluster.State, target string, ids []vol.ID) (k cluster.Backup
 }
 
 // completed returns the given numbers, with those of k in the place of AsBefore.
-func completed(given backup.Policy, k cluster.BackupKeep) (cluster.BackupKeep, error) {
-	for _, f := range []struct {
-		to    *uint32
-		given int
-	}{{&k.Hourly, given.Hourly}, {&k.Daily, given.Daily}, {&k.Weekly, given.Weekly}, {&k.Monthly, given.Monthly}} {
-		switch {
-		case f.given >= 0:
-			*f.to = uint32(f.given)
-		case f.given != AsBefore:
-			return k, invalid("a schedule cannot keep a negative number of backups")
+func completed(given backup.Policy, k cluster.BackupKeep) cluster.BackupKeep {
+	or := func(given int, before uint32) uint32 {
+		if given == AsBefore {
+			return before
 		}
+		return uint32(given)
 	}
-	return k, nil
+	return cluster.BackupKeep{Hourly: or(given.Hourly, k.Hourly), Daily: or(given.Daily, k.Daily),
+		Weekly: or(given.Weekly, k.Weekly), Monthly: or(given.Monthly, k.Monthly)}
 }
 
 // spareBackups refuses a schedule that would delete backups, unless an administrator has asked for that. The cluster
 // forgets the numbers of a schedule that ends, but its backups stay, and the numbers of a new one may be far lower.
 func (r *Room) spareBackups(ctx context.Context, state *cluster.State, t *cluster.BackupTarget, ids []vol.ID,
 	s *Schedule, keep cluster.BackupKeep) error {
-	asked, err := completed(s.Keep, keepAll)
+	asked := completed(s.Keep, keepAll)
 	advice := fmt.Sprintf("give twinsan backup schedule all numbers; larger ones keep more: --keep-hourly %d "+
 		"--keep-daily %d --keep-weekly %d --keep-monthly %d", keep.Hourly, keep.Daily, keep.Weekly, keep.Monthly)
-	if err == nil && s.Operator {
-		err = refuseLower(state, t.Name, ids, keep)
+	if s.Operator {
+		if err := refuseLower(state, t.Name, ids, keep); err != nil {
+			return err
+		}
 		// Larger numbers do not count: 500 hourly backups would keep those of years for three weeks only.
 		keep, asked, advice = firstKeep, keepAll, "an administrator can begin it, with numbers that keep them"
 	}
 	isNew := func(id vol.ID) bool { return state.BackupSchedule(t.Name, id) == nil }
-	if err != nil || asked == keep || !slices.ContainsFunc(ids, isNew) {
-		return err
+	if asked == keep || !slices.ContainsFunc(ids, isNew) {
+		return nil
 	}
 	all, silent, err := r.Backups(ctx, Filter{Target: t.Name})
 	if err != nil {

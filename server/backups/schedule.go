@@ -42,10 +42,10 @@ func (r *Room) SetBackupSchedule(ctx context.Context, s Schedule) (Scheduled, er
 	if err != nil {
 		return Scheduled{}, err
 	}
-	keep, err := completed(s.Keep, keepOf(state, t.Name, ids))
-	if err != nil {
-		return Scheduled{}, err
+	if min(s.Keep.Hourly, s.Keep.Daily, s.Keep.Weekly, s.Keep.Monthly) < AsBefore {
+		return Scheduled{}, invalid("a schedule cannot keep a negative number of backups")
 	}
+	keep := completed(s.Keep, keepOf(state, t.Name, ids))
 	var out Scheduled
 	if s.Every != 0 {
 		if err := r.spareBackups(ctx, state, t, ids, &s, keep); err != nil {
@@ -58,7 +58,7 @@ func (r *Room) SetBackupSchedule(ctx context.Context, s Schedule) (Scheduled, er
 		Keep: keep})
 }
 
-// outcome compares a schedule with those that it replaces.
+// outcome returns the interval of the new schedule, and the volumes that it leaves behind in the old schedules.
 func (s *Schedule) outcome(state *cluster.State, target string, ids []vol.ID) Scheduled {
 	out := Scheduled{Every: s.Every}
 	named := func(id vol.ID) bool { return slices.Contains(ids, id) }

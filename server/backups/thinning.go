@@ -91,7 +91,11 @@ func groupOf(state *cluster.State, s *cluster.BackupSchedule, all []backup.Backu
 			g.coming = append(g.coming, backup.Head{VolumeID: volume, Taken: last.Taken})
 		}
 	}
-	g.listed = slices.DeleteFunc(slices.Clone(all), func(b backup.Backup) bool { return !members[b.VolumeID] })
+	for i := range all { // a target may have tens of thousands, so they are not copied first
+		if members[all[i].VolumeID] {
+			g.listed = append(g.listed, all[i])
+		}
+	}
 	return g
 }
 
