@@ -135,6 +135,10 @@ func deletion(v values, dry bool) *v1.DeleteVolumeRequest {
 		WithSnapshots: v.on("with_snapshots")}
 }
 
+func snapshotDeletion(v values, dry bool) *v1.DeleteSnapshotRequest {
+	return &v1.DeleteSnapshotRequest{Volume: v["volume"], Name: v["snapshot"], SnapshotId: v.asked(), DryRun: dry}
+}
+
 func rollBack(v values, dry bool) *v1.RollBackVolumeRequest {
 	return &v1.RollBackVolumeRequest{Volume: v["volume"], Snapshot: v["snapshot"], SnapshotId: v.asked(), DryRun: dry,
 		InUse: v.on("in_use")}
@@ -167,8 +171,7 @@ var snapshotActs = []*act{
 	{ID: "snapshot-delete", Title: "Delete a snapshot", Role: server.RoleOperator,
 		Command: "twinsan snapshot delete {volume}@{snapshot}", Fields: []field{volumeField, snapshotField, askedField},
 		effect: func(ctx context.Context, c *calls, v values) (string, error) {
-			r, err := c.DeleteSnapshot(ctx, &v1.DeleteSnapshotRequest{Volume: v["volume"], Name: v["snapshot"],
-				SnapshotId: v.asked(), DryRun: true})
+			r, err := c.DeleteSnapshot(ctx, snapshotDeletion(v, true))
 			if err != nil {
 				return "", err
 			}
@@ -177,8 +180,7 @@ var snapshotActs = []*act{
 				v["snapshot"], v["volume"]), nil
 		},
 		do: func(ctx context.Context, c *calls, v values) (string, error) {
-			_, err := c.DeleteSnapshot(ctx, &v1.DeleteSnapshotRequest{Volume: v["volume"], Name: v["snapshot"],
-				SnapshotId: v.asked()})
+			_, err := c.DeleteSnapshot(ctx, snapshotDeletion(v, false))
 			return "Snapshot " + v["snapshot"] + " is deleted.", err
 		}},
 	{ID: "volume-rollback", Title: "Roll back to a snapshot", Role: server.RoleOperator,

@@ -12,8 +12,17 @@ import (
 // ask shows an effect to a person and asks for a confirmation. Without a terminal it does not ask: scripts that use
 // these verbs never had to answer.
 func (a *app) ask(k confirmation, effect string) error {
-	if effect == "" || k.yes || !a.terminal() {
+	return a.askAbout(k, func() (string, error) { return effect, nil })
+}
+
+// askAbout is like ask, for an effect that takes API calls to find. It makes them only if there is a person to ask.
+func (a *app) askAbout(k confirmation, find func() (effect string, err error)) error {
+	if k.yes || !a.terminal() {
 		return nil
+	}
+	effect, err := find()
+	if err != nil || effect == "" {
+		return err
 	}
 	return a.confirm(k, effect)
 }

@@ -100,11 +100,9 @@ command asks before it keeps fewer snapshots.`,
 			r := &v1.SetScheduleRequest{Volume: args[0], Every: durationpb.New(time.Duration(every) * time.Second),
 				Keep: keep, KeepDaily: keepDaily}
 			return a.call(c, func(ctx context.Context, client *api.Client) error {
-				effect, err := api.FewerSnapshots(ctx, client.Snapshots, r)
-				if err != nil {
-					return err
-				}
-				if err := a.ask(k, effect); err != nil {
+				if err := a.askAbout(k, func() (string, error) {
+					return api.FewerSnapshots(ctx, client.Snapshots, r)
+				}); err != nil {
 					return err
 				}
 				again, cancel := context.WithTimeout(c.Context(), a.timeout)

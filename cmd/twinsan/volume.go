@@ -265,11 +265,9 @@ func (a volumeCommands) resize() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				effect, err := promise(ctx, client, &printer{bytes: a.bytes}, v.Name, uint64(size), v.Replicas)
-				if err != nil {
-					return err
-				}
-				if err := a.ask(k, effect); err != nil {
+				if err := a.askAbout(k, func() (string, error) {
+					return promise(ctx, client, &printer{bytes: a.bytes}, v.Name, uint64(size), v.Replicas)
+				}); err != nil {
 					return err
 				}
 				again, cancel := context.WithTimeout(c.Context(), a.timeout)

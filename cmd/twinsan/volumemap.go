@@ -55,11 +55,9 @@ func (a volumeCommands) unmap() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				effect, err := loggedIn(ctx, client, v.Name, hosts)
-				if err != nil {
-					return err
-				}
-				if err := a.ask(k, effect); err != nil {
+				if err := a.askAbout(k, func() (string, error) {
+					return loggedIn(ctx, client, v.Name, hosts)
+				}); err != nil {
 					return err
 				}
 				again, cancel := context.WithTimeout(c.Context(), a.timeout)
