@@ -46,7 +46,7 @@ func (c caller) from(ctx context.Context) caller {
 
 type callerKey struct{}
 
-// callerIn returns who has made a call that is no stream.
+// callerIn returns the caller of a unary call. For a stream it returns a caller without any rights.
 func callerIn(ctx context.Context) caller {
 	who, _ := ctx.Value(callerKey{}).(caller)
 	return who

@@ -43,7 +43,7 @@ func viewSnapshot(s *v1.Snapshot) snapshotView {
 
 func (s *snapshotView) full() string { return s.Volume + "@" + s.Name }
 
-// by says who has taken the snapshot: in a word, and with what will become of it.
+// by names the creator of the snapshot: a word for lists, and a phrase that also says when the snapshot is deleted.
 func (s *snapshotView) by() (word, phrase string) {
 	switch {
 	case s.Replicated:

@@ -82,7 +82,7 @@ func TestLockFails(t *testing.T) {
 	}
 }
 
-// A node that cannot read what it knew of the cluster says that it has not looked for last copies, and goes on.
+// If the stored cluster state is unreadable, the command warns that it cannot check for last copies, and goes on.
 func TestLastCopiesUnknown(t *testing.T) {
 	dir, c := t.TempDir(), newCLI(t)
 	c.must(t, exitDone, newNode(dir, []string{"init", "lab"})...)
